@@ -81,7 +81,7 @@ impl Broker {
             Input::FixedCosts(costs) => self.net.router.set_fixed_costs(costs),
             Input::LeafRights { link, readable } => self.on_leaf_rights(link, readable),
             Input::LeafTrust { link, is_restricted } => self.on_leaf_trust(link, is_restricted),
-            Input::LeafBound { link, bound } => self.net.interest.leaves.set_bound(link, bound),
+            Input::LeafBound { link, bound } => self.net.interest.on_leaf_bound(link, bound, &mut self.net.cx),
             Input::KeepForbiddenLocal(bound) => self.net.interest.keep_forbidden_local(bound),
             Input::Confined(is_confined) => self.net.interest.set_confined(is_confined),
             Input::Membership(change) => self.streams.on_membership(*change, &mut self.net),

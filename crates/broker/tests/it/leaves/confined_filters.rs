@@ -92,3 +92,21 @@ fn a_site_is_sent_the_filter_that_another_leaf_shares_with_it() {
     world.advance(SETTLE_TIME);
     assert_eq!([goes_up(&mut world, site), goes_up(&mut world, sibling)], [[true, true], [false, true]]);
 }
+
+#[test]
+fn a_site_is_sent_only_the_filters_that_its_invitation_can_satisfy() {
+    let (mut world, [hub, other, site]) = network();
+    let link = world.newest_link();
+    world.advertise(site, "TRUE");
+    world.await_subscribe(hub, 2, "s", "x = -1");
+    world.await_subscribe(other, 2, "s", "x = -2 OR x = 2");
+    world.advance(SETTLE_TIME);
+    assert_eq!(world.status(hub).leaves[0].told, 1);
+    let bound = Arc::new(Bound { publish: parse("x > -2"), subscribe: parse("x >= 100") });
+    world.input(hub, Input::LeafBound { link, bound });
+    world.advance(SECOND);
+    assert_eq!(world.status(hub).leaves[0].told, 2);
+    world.publish_in(Mode::BestEffort, site, -1);
+    world.advance(SECOND);
+    assert_eq!(world.values(hub, 2), [-1]);
+}

@@ -3,6 +3,7 @@
 //! A parent treats a leaf much like a client. The leaf's filters join the parent's interest, and its scope widens the
 //! parent's. The filters of a confined leaf are [narrowed](super::narrowing) first.
 
+use super::narrowing::Narrowing;
 use super::{Leaf, LeafFilters};
 use crate::common::CleanupBudget;
 use crate::context::Context;
@@ -11,7 +12,7 @@ use crate::overlay::interest::sync::receiver::Progress;
 use crate::overlay::interest::sync::sender::MAX_STEPS_IN_FLIGHT;
 use crate::overlay::interest::{Changes, Interests, Source};
 use crate::overlay::routing::{Router, ScopeView};
-use crate::{AnnouncedFilter, BrokerId, CloseReason, Interest, LinkId, Scope};
+use crate::{AnnouncedFilter, Bound, BrokerId, CloseReason, Interest, LinkId, Scope};
 use enroute_covering::RootChange;
 use enroute_filter::Conjunction;
 use enroute_matcher::SubscriptionId;
@@ -92,6 +93,20 @@ impl Interests {
         let [added, removed] = [added, removed].map(|known| known.iter().map(|(it, _)| it.clone()).collect());
         self.propagate_change(Source::Leaf(link), &RootChange { added, removed }, &roots, router, cx);
         self.schedule_settling(cx);
+    }
+
+    /// Applies the filters of a leaf's invitation.
+    pub(crate) fn on_leaf_bound(&mut self, link: LinkId, bound: Arc<Bound>, cx: &mut Context) {
+        let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
+        // A filter must be withdrawn in the form in which it was passed on.
+        if leaf.filters.announced.len() == 0 {
+            leaf.filters.narrowing = Narrowing::of(&bound).map(Box::new);
+        }
+        let has_changed = leaf.bound.as_ref().is_none_or(|before| before.publish != bound.publish);
+        leaf.bound = Some(bound);
+        if has_changed {
+            self.resync_leaf(link, cx);
+        }
     }
 
     pub(crate) fn on_leaf_scope(

@@ -19,9 +19,10 @@ use crate::overlay::interest::sync::receiver::{FilterSet, InterestReceiver};
 use crate::overlay::routing::{LinkCounts, ScopeView};
 use crate::{AnnouncedFilter, Bound, BrokerId, EventFrame, EventId, LeafMessage, LeafStatus, LinkId, Message, Time};
 use bytes::Bytes;
-use enroute_filter::{Event, Filter};
+use enroute_covering::overlaps;
+use enroute_filter::{Conjunction, Event, Filter};
 use matcher::LeafMatcher;
-use narrowing::Narrowing;
+use narrowing::{Narrowing, is_for_revocations};
 use quench::{Quench, Quenched};
 use smallvec::SmallVec;
 use source_links::SourceLinks;
@@ -95,6 +96,11 @@ pub(crate) struct Leaves {
 }
 
 impl Leaf {
+    /// Whether its events could match a filter.
+    fn may_serve(&self, wanted: &Conjunction) -> bool {
+        may_serve(&self.scope, self.bound.as_deref(), wanted)
+    }
+
     fn status(&self, link: LinkId, hides_filters: bool) -> LeafStatus {
         LeafStatus {
             link: link.0,
@@ -109,6 +115,12 @@ impl Leaf {
             events_received: self.counts.events_received,
         }
     }
+}
+
+/// Whether an event within a scope and an invitation could match a filter.
+fn may_serve(scope: &ScopeView, bound: Option<&Bound>, wanted: &Conjunction) -> bool {
+    let is_permitted = |bound: &Bound| bound.publish.conjunctions().iter().any(|it| overlaps(it, wanted));
+    scope.overlaps(wanted) && (bound.is_none_or(is_permitted) || is_for_revocations(wanted))
 }
 
 impl Leaves {
@@ -132,9 +144,9 @@ impl Leaves {
         self.by_link.iter().map(|(&link, leaf)| (link, leaf.id, &leaf.filters.announced))
     }
 
-    /// The quenched leaves whose scope overlaps a filter, unless they have acknowledged a match-all filter.
+    /// The quenched leaves whose events could match a filter, unless they can rely only on a match-all filter.
     pub(crate) fn overlapping_publishers(&self, filter: &Filter) -> impl Iterator<Item = BrokerId> {
-        self.following().filter(|leaf| leaf.scope.overlaps_any(filter)).map(|leaf| leaf.id)
+        self.following().filter(|leaf| filter.conjunctions().iter().any(|it| leaf.may_serve(it))).map(|leaf| leaf.id)
     }
 
     /// Whether a leaf has acknowledged this version of the interest or has no lease. `None` if it is not attached here.
@@ -270,15 +282,6 @@ impl Leaves {
         let had_bound = stated_bounds.remove(&source);
         stated_bounds.extend(has_bound.then_some(source));
         had_bound || has_bound
-    }
-
-    pub(crate) fn set_bound(&mut self, link: LinkId, bound: Arc<Bound>) {
-        let Some(leaf) = self.by_link.get_mut(&link) else { return };
-        // A filter must be withdrawn in the form in which it was passed on.
-        if leaf.filters.announced.len() == 0 {
-            leaf.filters.narrowing = Narrowing::of(&bound).map(Box::new);
-        }
-        leaf.bound = Some(bound);
     }
 
     /// Narrows a filter to the invitation on the link towards a leaf. Returns `None` if it stays as it is.

@@ -117,7 +117,7 @@ fn without_guards(right: &Conjunction) -> Conjunction {
 }
 
 /// Whether a conjunction asks for revocations, which bypass every bound.
-fn is_for_revocations(conjunction: &Conjunction) -> bool {
+pub(super) fn is_for_revocations(conjunction: &Conjunction) -> bool {
     let mut required = conjunction.constraints().iter().filter(|it| *it.test() != Test::Absent);
     required.any(|it| it.attribute().starts_with(REVOCATION_PREFIX))
 }

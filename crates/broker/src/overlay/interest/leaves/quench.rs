@@ -1,7 +1,7 @@
 //! The parent's side of quenching, which lets a leaf suppress unwanted events at the source.
 //!
-//! A leaf with a scope receives the overlapping filters of everyone else: the parent's clients, the other leaves and
-//! the rest of the network. It may rely on them while it has a lease. During that lease, the parent acknowledges no
+//! A leaf receives the filters of everyone else that overlap its scope and its invitation: those of the parent's clients,
+//! the other leaves and the rest of the network. It may rely on them while it has a lease. During that lease, the parent acknowledges no
 //! interest and confirms no subscription until the leaf has it too. The parent honours a lease for longer than the leaf
 //! uses it. It grants leases while its own view is complete, and revokes them when the view becomes incomplete.
 //!
@@ -10,7 +10,7 @@
 
 use super::budget::{Budget, step_size};
 use super::wanted::{Wanted, WantedFilter, of_others};
-use super::{Leaf, Leaves};
+use super::{Leaf, Leaves, may_serve};
 use crate::context::{Context, Timer};
 use crate::envelope::LeaseRequest;
 use crate::overlay::interest::deadlines::ResponseDeadlines;
@@ -109,7 +109,7 @@ pub(super) struct Quench {
     pub(super) is_active: bool,
     /// The filters of all sources. It is `None` while no leaf gets real filters.
     pub(super) wanted: Option<Wanted>,
-    /// The quenched leaves, except for those that have acknowledged a match-all filter. Only these are concerned with a
+    /// The quenched leaves, except for those that can rely only on a match-all filter. Only these are concerned with a
     /// change of the filters, and a large metered fleet has few of them.
     pub(super) following: BTreeSet<(BrokerId, LinkId)>,
     /// In ascending order of their versions. One broker has at most [`CHANNEL_WINDOW`] entries, since a correct sender
@@ -144,10 +144,10 @@ impl Leaves {
     pub(super) fn send_steps(&mut self, link: LinkId, cx: &mut Context) {
         let Quench { wanted, following, response_deadlines, .. } = &mut self.quench;
         let Some(leaf) = self.by_link.get_mut(&link) else { return };
-        let scope = &leaf.scope;
+        let serves = |wanted: &Conjunction| may_serve(&leaf.scope, leaf.bound.as_deref(), wanted);
         let own = leaf.filters.passed();
         let table = leaf.table;
-        let Some(Quenched { sender, is_match_all, owes_since, .. }) = &mut leaf.quenched else { return };
+        let Some(Quenched { sender, is_match_all, owes_since, until, .. }) = &mut leaf.quenched else { return };
         let budget = &mut leaf.budget;
         if let Some(budget) = budget {
             budget.adapt_to(self.attached.len());
@@ -165,12 +165,13 @@ impl Leaves {
             let match_all = || vec![AnnouncedFilter::of(&Conjunction::always())];
             let Some(wanted) = wanted else { return match_all() };
             let limit =
-                budget.as_ref().map_or(table, |budget| table.min(budget.room_for(of_others(wanted, own, scope))));
-            let wanted: Vec<_> = of_others(wanted, own, scope).take(limit.saturating_add(1)).cloned().collect();
+                budget.as_ref().map_or(table, |budget| table.min(budget.room_for(of_others(wanted, own, serves))));
+            let wanted: Vec<_> = of_others(wanted, own, serves).take(limit.saturating_add(1)).cloned().collect();
             *is_match_all = wanted.len() > table || budget.as_mut().is_some_and(|it| !it.spend(step_size(&wanted)));
             if *is_match_all { match_all() } else { wanted }
         });
-        if *is_match_all && step.is_none() && sender.all_sent() && sender.in_flight() == 0 {
+        // A leaf without a lease gets its next one behind the match-all filter, so nothing has to wait for it.
+        if *is_match_all && step.is_none() && sender.all_sent() && (sender.in_flight() == 0 || *until <= cx.now) {
             following.remove(&(leaf.id, link));
         } else {
             following.insert((leaf.id, link));
@@ -219,7 +220,10 @@ impl Interests {
             && sender.follows(earlier)
             && leaf.scope != *before
         {
-            let of_others = wanted.iter().filter(|(filter, it)| it.is_of_others(filter, leaf.filters.passed()));
+            let of_others = wanted.iter().filter(|(filter, it)| {
+                it.is_of_others(filter, leaf.filters.passed())
+                    && may_serve(&ScopeView::Anything, leaf.bound.as_deref(), &it.conjunction)
+            });
             let difference = Difference::between(before, &leaf.scope, of_others.map(|(_, it)| &*it.conjunction));
             difference.queue(sender, leaf.scope_version, version);
         } else {
@@ -263,7 +267,7 @@ impl Interests {
                 let Some(leaf) = self.leaves.by_link.get_mut(link) else { continue };
                 let others = without_it - usize::from(leaf.filters.passed().contains(&filter)).min(without_it);
                 let Some(quenched) = leaf.quenched.as_mut().filter(|quenched| !quenched.is_match_all) else { continue };
-                if others == 0 && leaf.scope.overlaps(conjunction) {
+                if others == 0 && may_serve(&leaf.scope, leaf.bound.as_deref(), conjunction) {
                     quenched.sender.queue_change(&filter, is_added, version);
                 }
             }

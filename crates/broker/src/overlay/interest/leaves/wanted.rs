@@ -9,7 +9,6 @@ use crate::context::Context;
 use crate::envelope::{has_group_marker, without_marker};
 use crate::overlay::interest::Interests;
 use crate::overlay::interest::sync::receiver::FilterSet;
-use crate::overlay::routing::ScopeView;
 use crate::{AnnouncedFilter, LinkId};
 use enroute_filter::Conjunction;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,14 +31,14 @@ impl WantedFilter {
     }
 }
 
-/// The filters in a leaf's scope that any other source wants.
+/// The filters that any other source wants, and that a leaf's events could match.
 pub(super) fn of_others<'a>(
     wanted: &'a Wanted,
     own: &FilterSet,
-    scope: &ScopeView,
+    may_serve: impl Fn(&Conjunction) -> bool,
 ) -> impl Iterator<Item = &'a AnnouncedFilter> {
-    let is_needed = |(filter, wanted): &(&AnnouncedFilter, &WantedFilter)| {
-        wanted.is_of_others(filter, own) && scope.overlaps(&wanted.conjunction)
+    let is_needed = move |(filter, wanted): &(&AnnouncedFilter, &WantedFilter)| {
+        wanted.is_of_others(filter, own) && may_serve(&wanted.conjunction)
     };
     wanted.iter().filter(is_needed).map(|(filter, _)| filter)
 }
@@ -89,7 +88,7 @@ impl Interests {
         let mut size = step_size([]);
         let mut own = BTreeSet::new();
         let mut others = BTreeSet::new();
-        let mut overlapping = self.filters_of_sources().filter(|it| leaf.scope.overlaps(it));
+        let mut overlapping = self.filters_of_sources().filter(|it| leaf.may_serve(it));
         while size < limit && others.len() <= leaf.table {
             let Some(filter) = overlapping.next().map(|it| AnnouncedFilter::of(&it)) else { return Some(size) };
             // One occurrence of a filter that the leaf has itself is its own.
