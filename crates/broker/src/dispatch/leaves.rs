@@ -127,6 +127,7 @@ impl Broker {
     pub(crate) fn on_leaf_gone(&mut self, link: LinkId) {
         let Some(leaf) = self.net.interest.remove_leaf(link, &mut self.net.cx) else { return };
         self.retained.on_leaf_gone(leaf.id, link);
+        self.local.groups.on_leaf_gone(link);
         self.sessions.set_restricted(leaf.id, PeerKind::Leaf(link), false);
         self.streams.end_leaf_streams(link, &mut self.net);
         self.streams.on_leaf_detached(leaf.id, &mut self.net);

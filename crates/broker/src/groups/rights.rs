@@ -34,16 +34,19 @@ impl Groups {
         requests: &mut Requests,
         net: &mut Network,
     ) {
-        if self.readable.get(&link).map_or(&[][..], Vec::as_slice) == readable {
+        if !net.interest.leaves.has_link(link) || self.readable.get(&link).map_or(&[][..], Vec::as_slice) == readable {
             return;
         }
-        self.readable.retain(|link, _| net.interest.leaves.has_link(*link));
         self.readable.insert(link, readable);
         let names: Vec<Arc<str>> = self.local.keys().cloned().collect();
         for name in names {
             self.narrow_members(&name, link, net);
             self.rebalance(&name, requests, net);
         }
+    }
+
+    pub(crate) fn on_leaf_gone(&mut self, link: LinkId) {
+        self.readable.remove(&link);
     }
 
     fn narrow_members(&mut self, name: &Arc<str>, link: LinkId, net: &mut Network) {

@@ -43,8 +43,12 @@ fn needs_record(last_contact: Option<&Time>, cx: &Context) -> bool {
 impl Journal {
     /// The sources that the log has recorded.
     pub(crate) fn remembered_sources(&self, cx: &Context) -> impl Iterator<Item = BrokerId> {
-        let recent = self.ledger.sources.iter().filter(|(_, seen)| !is_retired(**seen, cx));
-        recent.map(|(source, _)| *source).filter(|source| !self.is_retired(*source))
+        self.ledger.sources.keys().copied().filter(|source| self.remembers_source(*source, cx))
+    }
+
+    /// Whether a broker is one of those.
+    pub(crate) fn remembers_source(&self, source: BrokerId, cx: &Context) -> bool {
+        self.ledger.sources.get(&source).is_some_and(|seen| !is_retired(*seen, cx)) && !self.is_retired(source)
     }
 
     /// The running time since an absent source was retired, or has outlasted the time for which it was expected.

@@ -20,13 +20,10 @@ impl Readers {
         journal: &Journal,
         cx: &Context,
     ) -> impl Iterator<Item = BrokerId> {
-        let own = sources.serves(cx.own_stream(Stream::Durable)).then_some(cx.identity.id);
-        let others =
-            self.cursors.iter().filter(|((_, stream), it)| *stream == Stream::Durable && !is_bookmark(it.offset));
+        let met = self.cursors.keys().filter(|(_, stream)| *stream == Stream::Durable).map(|(source, _)| *source);
         let is_unmet = |source: &BrokerId| !self.cursors.contains_key(&(*source, Stream::Durable));
-        let others = others.map(|((source, _), _)| *source).chain(journal.remembered_sources(cx).filter(is_unmet));
-        own.into_iter()
-            .chain(others.filter(|source| *source != cx.identity.id && !self.is_source_retired(*source, journal, cx)))
+        let others = met.chain(journal.remembered_sources(cx).filter(is_unmet)).filter(|it| *it != cx.identity.id);
+        [cx.identity.id].into_iter().chain(others).filter(|it| self.is_durable_source(*it, sources, journal, cx))
     }
 
     /// The absent members of the roster that may have durable events, although they are no known sources. Such a broker
@@ -73,7 +70,12 @@ impl Readers {
         journal: &Journal,
         cx: &Context,
     ) -> bool {
-        self.durable_sources(sources, journal, cx).any(|source| source == broker)
+        if broker == cx.identity.id {
+            return sources.serves(cx.own_stream(Stream::Durable));
+        }
+        let cursor = self.cursors.get(&(broker, Stream::Durable));
+        cursor.map_or_else(|| journal.remembers_source(broker, cx), |it| !is_bookmark(it.offset))
+            && !self.is_source_retired(broker, journal, cx)
     }
 
     /// Whether replays no longer expect a source. Its cursor stays, so that its return causes no duplicates.
