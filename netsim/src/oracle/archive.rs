@@ -18,6 +18,14 @@ pub(super) fn archived_run(entry: &[u8]) -> Option<(BrokerId, u64)> {
     Some((BrokerId(source?), incarnation?))
 }
 
+/// Whether an entry records that the archive has passed over an event of a leaf which had gone back below its head.
+fn passes_over(entry: &[u8], event: &ReliableEvent) -> bool {
+    const DIVERGED: u64 = 4;
+    let Some(mut rest) = entry.strip_prefix(&[ARCHIVED_TAG]) else { return false };
+    let [_, _, _, incarnation, _, kind] = [(); 6].map(|()| take_number(&mut rest));
+    kind == Some(DIVERGED) && event.id.is_some_and(|id| Some(id.incarnation) < incarnation)
+}
+
 /// Reads an integer of the log: one byte, or a byte for its length and then its bytes in little-endian order.
 pub(super) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
     let first = *bytes.split_off_first()?;
@@ -68,14 +76,20 @@ pub(super) fn is_lost_by_archive(event: &ReliableEvent, logs: &[Log<'_>]) -> boo
     lost.any(|entry| entry.bytes.starts_with(&[ARCHIVED_TAG]))
 }
 
-/// Whether a gap covers a lost copy of an event, or a lost entry of the archive that may have reported its loss.
+/// Whether a gap covers a lost copy of an event, or a lost entry of the archive that may have reported its loss or
+/// would have sent the reader to the source.
 pub(super) fn is_reported_by_archive(event: &ReliableEvent, gaps: &[Gap], logs: &[Log<'_>]) -> bool {
     let source = &logs[event.host];
-    let has_gap = |log: &Log<'_>| {
-        log.losses.of_archive(source.broker).any(|entry| gaps.iter().any(|gap| covers(gap, log.broker, entry.at)))
-    };
+    let mut reported = logs.iter().flat_map(|log| {
+        let lost = log.losses.of_archive(source.broker);
+        lost.filter(|entry| gaps.iter().any(|gap| covers(gap, log.broker, entry.at)))
+    });
     match is_lost_by_archive(event, logs) {
-        true => gaps.iter().any(|gap| event.is_in(gap)) || logs.iter().any(has_gap),
-        false => source.lost(event).is_some() && logs.iter().any(has_gap),
+        true => gaps.iter().any(|gap| event.is_in(gap)) || reported.next().is_some(),
+        false if source.lost(event).is_some() => reported.next().is_some(),
+        false => {
+            reported.any(|entry| passes_over(&entry.bytes, event))
+                && !logs.iter().any(|log| log.has_archived(&event.event))
+        }
     }
 }

@@ -9,8 +9,8 @@
 //! 3. In a converged network whose brokers can all store, a leaf keeps no segment for another broker. It is within its
 //!    limits, and it deletes the segments that it has sealed by then without the alarm. A full leaf prevents convergence
 //!    until it has asked its proxy again, which it must do within a minute.
-//! 4. When a wait for the upload succeeds, the events that the leaf had acknowledged before it and still has are uploaded.
-//!    Under either policy, that includes the absent homes. The [rules for calls](super::calls) add to this.
+//! 4. When a wait for the upload succeeds, the events that the leaf had acknowledged before it are uploaded, unless
+//!    rules 1 and 2 have let it delete them. Under either policy, that includes the absent homes. The [rules for calls](super::calls) add to this.
 //!
 //! # Exceptions
 //!
@@ -64,8 +64,10 @@ pub(crate) struct Uploads {
     reply_times: BTreeMap<u64, Time>,
     /// The core brokers in whose absence a leaf has deleted an event that they had not announced an interest in.
     passed_over: BTreeSet<usize>,
-    /// The moment at which a call of each leaf last reported a loss, and its `alarmed_upto` then.
-    reported_losses: BTreeMap<usize, (u64, Option<Position>)>,
+    /// The publications that were uploaded when their leaves deleted them. A bundle may keep one for another owner.
+    released: BTreeSet<usize>,
+    /// The moments at which the calls of each leaf have reported a loss, and its `alarmed_upto` then.
+    reported_losses: BTreeMap<usize, Vec<(u64, Option<Position>)>>,
     /// The last failure of each leaf's calls, unless one has succeeded since.
     pub(crate) failures: BTreeMap<usize, String>,
 }
@@ -95,7 +97,11 @@ impl Uploads {
     }
 
     pub(super) fn note_reported_loss(&mut self, leaf: usize, moment: u64) {
-        self.reported_losses.insert(leaf, (moment, self.alarmed_upto.get(&leaf).copied()));
+        self.reported_losses.entry(leaf).or_default().push((moment, self.alarmed_upto.get(&leaf).copied()));
+    }
+
+    fn reported_losses(&self, leaf: usize) -> impl Iterator<Item = (u64, Option<Position>)> {
+        self.reported_losses.get(&leaf).into_iter().flatten().copied()
     }
 
     pub(crate) fn note_reply(&mut self, moment: u64, now: Time) {
@@ -157,6 +163,9 @@ impl World {
         }
         self.oracle.history.count("leaf_releases_checked");
         self.note_absent_brokers(host, deleted);
+        let is_uploaded = |it: &(usize, &ReliableEvent)| self.missing_upload(host, [*it], Asker::Retention).is_none();
+        let released = Vec::from_iter(self.events_among(host, deleted).filter(is_uploaded).map(|(number, _)| number));
+        self.oracle.uploads.released.extend(released);
         let uploads = &self.oracle.uploads;
         let may_evict = uploads.evictable.get(&host) == Some(&upto);
         let is_releasable = uploads.releasable.get(&host).is_some_and(|end| upto <= *end);
@@ -184,11 +193,15 @@ impl World {
         }
         self.oracle.history.count("uploads_confirmed");
         let entries = Vec::from_iter(self.hosts[host].disk.log.entries().cloned());
-        let reported = self.oracle.uploads.reported_losses.get(&host).filter(|(moment, _)| *moment <= asked);
-        let lost_upto = reported.and_then(|(_, upto)| *upto);
-        let is_due =
-            |event: &ReliableEvent| event.was_acknowledged_by(asked) && lost_upto < event.id.map(Position::from);
-        let events = self.events_among(host, &entries).filter(|(_, event)| is_due(event));
+        let uploads = &self.oracle.uploads;
+        let lost_upto =
+            uploads.reported_losses(host).filter(|(moment, _)| *moment <= asked).map(|(_, upto)| upto).last();
+        let is_due = |number: &usize, event: &ReliableEvent| {
+            event.was_acknowledged_by(asked)
+                && lost_upto.flatten() < event.id.map(Position::from)
+                && !uploads.released.contains(number)
+        };
+        let events = self.events_among(host, &entries).filter(|(number, event)| is_due(number, event));
         if let Some(missing) = self.missing_upload(host, events, Asker::Client) {
             let name = &self.hosts[host].name;
             self.complain(format!("leaf {name} confirms the upload of {missing}"));
@@ -286,7 +299,7 @@ impl World {
     fn missing_upload<'a>(
         &self,
         leaf: usize,
-        events: impl Iterator<Item = (usize, &'a ReliableEvent)>,
+        events: impl IntoIterator<Item = (usize, &'a ReliableEvent)>,
         asker: Asker,
     ) -> Option<String> {
         if self.oracle.gap_causes.retired.contains_key(&leaf) {
@@ -298,12 +311,13 @@ impl World {
                 && self.site_of_local(event).is_none()
                 && !event.is_forbidden
         };
-        events.filter(|(_, event)| is_promised(event)).find_map(|(number, event)| {
+        events.into_iter().filter(|(_, event)| is_promised(event)).find_map(|(number, event)| {
             let proxies = self.proxies_since(leaf, event.time);
             let reader = self
                 .lacking_subscription(number, event, &proxies, asker)
                 .or_else(|| self.lacking_archive(event, &proxies, asker))?;
-            Some(format!("publication {number}, which is not stored for {reader}"))
+            let id = event.id.map_or(String::new(), |id| format!(" ({id})"));
+            Some(format!("publication {number}{id}, which is not stored for {reader}"))
         })
     }
 
@@ -392,7 +406,7 @@ impl World {
         let leaf = &self.hosts[event.host];
         let uploads = &self.oracle.uploads;
         let may_diverge = leaf.was_restored || uploads.damaged_at.contains_key(&event.host);
-        let is_reported = uploads.reported_losses.get(&event.host).is_some_and(|(moment, _)| event.is_older(*moment));
+        let is_reported = uploads.reported_losses(event.host).any(|(moment, _)| event.is_older(moment));
         let is_passed_over = may_diverge && (asker == Asker::Retention || is_reported);
         let is_covered = !leaf.profile.keep_unwanted_local && !is_passed_over && self.settings.bounds.is_empty();
         let lacks = |proxy: &usize| {

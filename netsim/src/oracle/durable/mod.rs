@@ -113,6 +113,8 @@ pub(crate) struct DurableOracle {
     long_ago: u64,
     /// The subscriptions with a pending deletion. They may survive if their broker crashes before the reply.
     ending: BTreeSet<DurableId>,
+    /// The changes of the deleted subscriptions of a name. Each deletion counts as one.
+    earlier_changes: BTreeMap<DurableId, usize>,
 }
 
 impl DurableOracle {
@@ -153,9 +155,8 @@ impl DurableOracle {
         changes: usize,
         moment: u64,
     ) {
-        let is_meant = |it: &&mut Subscription| {
-            it.has_consumer(connection) && it.filter == *filter && it.earlier_filters.len() == changes
-        };
+        let is_current = self.filter_changes(place) == changes;
+        let is_meant = |it: &&mut Subscription| it.has_consumer(connection) && it.filter == *filter && is_current;
         let subscription = self.subscriptions.get_mut(place).filter(is_meant);
         if let Some(subscription) = subscription {
             subscription.answered.get_or_insert(moment);
@@ -331,15 +332,17 @@ impl DurableOracle {
 
     /// Notes that a changed filter is active, unless a later change has replaced it.
     pub(crate) fn filter_is_active(&mut self, place: &DurableId, filter: &Filter, changes: usize, moment: u64) {
-        let is_current = |it: &&mut Subscription| it.filter == *filter && it.earlier_filters.len() == changes;
+        let is_unchanged = self.filter_changes(place) == changes;
+        let is_current = |it: &&mut Subscription| it.filter == *filter && is_unchanged;
         if let Some(subscription) = self.subscriptions.get_mut(place).filter(is_current) {
             subscription.answered.get_or_insert(moment);
         }
     }
 
-    /// The number of times that a subscription's filter has changed.
+    /// The number of times that the filter of a name has changed, or its subscription was deleted.
     pub(crate) fn filter_changes(&self, place: &DurableId) -> usize {
-        self.subscriptions.get(place).map_or(0, |it| it.earlier_filters.len())
+        let earlier = self.earlier_changes.get(place).copied().unwrap_or_default();
+        earlier + self.subscriptions.get(place).map_or(0, |it| it.earlier_filters.len())
     }
 
     /// Records the request for a cumulative acknowledgement.
@@ -358,6 +361,7 @@ impl DurableOracle {
 
     /// Records the request to delete a subscription.
     pub(crate) fn forget(&mut self, place: &DurableId) {
+        self.earlier_changes.insert(place.clone(), self.filter_changes(place) + 1);
         self.subscriptions.remove(place);
         self.ending.insert(place.clone());
     }
