@@ -192,8 +192,8 @@ pub(crate) enum Command {
         /// The number of brokers in each network, including leaves.
         #[arg(long, default_value_t = 30)]
         brokers: usize,
-        /// Run only one kind of schedule: ordinary, general, slow-links, mqtt, sets, archives, recovery, hubs, replays, backlogs
-        /// or slow-clients.
+        /// Run only one kind of schedule: ordinary, general, slow-links, mqtt, sets, archives, recovery, hubs, replays, backlogs,
+        /// slow-clients or strains.
         #[arg(long)]
         kind: Option<ScheduleKind>,
         /// Stop after this many failures.
