@@ -83,7 +83,7 @@ impl Broker {
             Input::LeafTrust { link, is_restricted } => self.on_leaf_trust(link, is_restricted),
             Input::LeafBound { link, bound } => self.net.interest.on_leaf_bound(link, bound, &mut self.net.cx),
             Input::KeepForbiddenLocal(bound) => self.net.interest.keep_forbidden_local(bound),
-            Input::Confined(is_confined) => self.net.interest.set_confined(is_confined),
+            Input::Confined(bound) => self.net.interest.set_own_bound(bound),
             Input::Membership(change) => self.streams.on_membership(*change, &mut self.net),
             Input::RetentionDue { upto, is_over_size, keeping } => {
                 let pressure = if is_over_size { Pressure::Size } else { Pressure::Age };

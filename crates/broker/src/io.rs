@@ -192,9 +192,9 @@ pub enum Input {
     /// Makes a leaf broker keep the events that this bound does not let it publish at its site. The driver sends this
     /// before the uplink is up.
     KeepForbiddenLocal(Option<Arc<Bound>>),
-    /// Whether this broker's own invitation has filters. A leaf then shows no filter of another broker. The driver
+    /// The filters of this broker's own invitation. A leaf that has some shows no filter of another broker. The driver
     /// sends this before the uplink is up.
-    Confined(bool),
+    Confined(Option<Arc<Bound>>),
     /// The oldest part of the log exceeds a retention limit. The driver deletes it when
     /// [`Release`](crate::output::Output::Release) allows that, and repeats this input about once a second until then.
     RetentionDue {

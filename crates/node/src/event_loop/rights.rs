@@ -19,11 +19,11 @@ impl EventLoop {
         }
     }
 
-    /// Tells the core whether this broker's invitation has filters, and which events may leave a site that keeps the
+    /// Tells the core the filters of this broker's invitation, and which events may leave a site that keeps the
     /// others local.
     pub(super) fn apply_own_rights(&mut self) {
         let bound = self.context.local.invitation.bound();
-        self.handle(Input::Confined(bound.is_some()));
+        self.handle(Input::Confined(bound.clone()));
         if self.context.local.settings.keep_forbidden_local {
             self.handle(Input::KeepForbiddenLocal(bound));
         }

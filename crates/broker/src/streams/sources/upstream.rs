@@ -85,8 +85,11 @@ fn is_interest_known(net: &Network) -> bool {
 /// Whether it is certain that no other broker wants an event of this leaf.
 pub(super) fn is_unwanted(event: &Event, below: &LowerReaders, net: &mut Network) -> bool {
     let hidden = withholds_retained(net).then(|| hidden_from_maps(event)).flatten();
-    let event = hidden.as_ref().unwrap_or(event);
-    is_interest_known(net) && net.interest.interested(event).is_empty() && !below.want(event)
+    let visible = hidden.as_ref().unwrap_or(event);
+    is_interest_known(net)
+        && net.interest.interested(visible).is_empty()
+        && !below.want(visible)
+        && !net.interest.is_beyond_invitation(event)
 }
 
 /// Whether this leaf counts a retained message as unwanted if only the maps of other brokers want it.

@@ -12,9 +12,9 @@ fn network() -> (World, [BrokerId; 3]) {
     let [hub, other] = ["hub", "other"].map(|name| world.start_with_log(name));
     world.link(hub, other);
     let site = world.start_leaf_with_log("site");
-    world.input(site, Input::Confined(true));
-    world.attach(site, hub);
     let bound = Arc::new(Bound { publish: parse("x > 0"), subscribe: parse("x >= 100") });
+    world.input(site, Input::Confined(Some(Arc::clone(&bound))));
+    world.attach(site, hub);
     world.input(hub, Input::LeafBound { link: world.newest_link(), bound });
     world.advertise(other, "x > 0");
     world.advance(SETTLE_TIME);
@@ -45,7 +45,7 @@ fn a_site_shows_only_the_filters_of_its_own_clients() {
     assert!(text.contains("x = 8") && !text.contains("x = 7") && !text.contains("secret"), "{text}");
     let trace = world.trace(site, 7);
     assert!(trace.parent.unwrap().verdict.wants && trace.leaves[0].verdict.wants);
-    world.input(site, Input::Confined(false));
+    world.input(site, Input::Confined(None));
     assert!(reports(&mut world).contains("secret = 1"), "any other leaf shows them");
 }
 

@@ -161,9 +161,9 @@ fn the_deletion_of_unwanted_events_is_no_gap_after_a_cut() {
 fn a_local_event_reaches_all_levels_of_its_site_once() {
     for mode in MODES {
         let (mut world, hub, top) = site(SECOND / 10);
-        let bound = Bound { publish: parse("x >= 100"), subscribe: parse("x > 0") };
-        world.input(top, Input::KeepForbiddenLocal(Some(Arc::new(bound))));
-        world.input(top, Input::Confined(true));
+        let bound = Some(Arc::new(Bound { publish: parse("x >= 100"), subscribe: parse("x > 0") }));
+        world.input(top, Input::KeepForbiddenLocal(bound.clone()));
+        world.input(top, Input::Confined(bound));
         let [middle, bottom, beside] = ["middle", "bottom", "beside"].map(|name| world.start_leaf_with_log(name));
         for (leaf, parent) in [(middle, top), (bottom, middle), (beside, middle)] {
             world.attach(leaf, parent);

@@ -4,6 +4,7 @@ use crate::support::*;
 use enroute_broker::*;
 use enroute_filter::Limits;
 use enroute_types::*;
+use std::sync::Arc;
 
 /// The gate of a hub that lets its leaf publish only `x < 100`.
 fn gate(frame: EventFrame) -> Option<EventFrame> {
@@ -58,4 +59,27 @@ fn adjacent_forbidden_events_of_a_backlog_are_one_gap() {
         world.attach(leaf, core[0]);
         assert_received(&mut world, core, &[1, 2], 3);
     }
+}
+
+#[test]
+fn a_backlog_that_a_narrower_invitation_forbids_is_a_gap_although_its_filter_is_not_sent() {
+    let mut world = World::new();
+    let hub = world.start_with_log("hub");
+    world.config.keep_unwanted_local = true;
+    let leaf = world.start_leaf_with_log("leaf");
+    world.tampering.insert([leaf, hub], gate);
+    world.attach(leaf, hub);
+    world.await_command(hub, 1, durable_subscription("a", "x >= 100"));
+    world.publish_in(Mode::Durable, leaf, 1);
+    world.advance(SETTLE_TIME);
+    world.cut(leaf, hub);
+    world.publish_in(Mode::Durable, leaf, 100);
+    let bound = Arc::new(Bound { publish: parse("x < 100"), subscribe: parse("x < 100") });
+    world.input(leaf, Input::Confined(Some(Arc::clone(&bound))));
+    world.attach(leaf, hub);
+    world.input(hub, Input::LeafBound { link: world.newest_link(), bound });
+    world.advance(SETTLE_TIME);
+    world.publish_in(Mode::Durable, leaf, 101);
+    world.advance(SETTLE_TIME);
+    assert_eq!((world.consumed(hub, 1).len(), world.gaps(hub, 1).len()), (0, 2));
 }

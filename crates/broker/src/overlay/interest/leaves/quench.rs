@@ -1,9 +1,10 @@
 //! The parent's side of quenching, which lets a leaf suppress unwanted events at the source.
 //!
-//! A leaf receives the filters of everyone else that overlap its scope and its invitation: those of the parent's clients,
-//! the other leaves and the rest of the network. It may rely on them while it has a lease. During that lease, the parent acknowledges no
-//! interest and confirms no subscription until the leaf has it too. The parent honours a lease for longer than the leaf
-//! uses it. It grants leases while its own view is complete, and revokes them when the view becomes incomplete.
+//! A leaf receives the filters of everyone else that overlap its scope and its invitation: those of the parent's
+//! clients, the other leaves and the rest of the network. It may rely on them while it has a lease. During that lease,
+//! the parent acknowledges no interest and confirms no subscription until the leaf has it too. The parent honours a
+//! lease for longer than the leaf uses it. It grants leases while its own view is complete, and revokes them when the
+//! view becomes incomplete.
 //!
 //! A lease can last minutes. A failed leaf must not hold up the control channels of other brokers for that long, so the
 //! parent cancels the lease of a leaf that keeps an acknowledgement waiting for too long, as if its link had failed.

@@ -50,8 +50,8 @@ pub(crate) struct Uplink {
     outgoing: OutgoingQueue,
     /// The events that it does not let this leaf publish stay at the site.
     confinement: Option<Arc<Bound>>,
-    /// Whether this leaf's invitation has filters.
-    is_confined: bool,
+    /// The filters of this leaf's invitation.
+    own_bound: Option<Arc<Bound>>,
 }
 
 impl Uplink {

@@ -33,16 +33,21 @@ impl Interests {
         }
     }
 
-    pub(crate) fn set_confined(&mut self, is_confined: bool) {
+    pub(crate) fn set_own_bound(&mut self, bound: Option<Arc<Bound>>) {
         if let Some(uplink) = &mut self.uplink {
-            uplink.is_confined = is_confined;
+            uplink.own_bound = bound;
         }
     }
 
     /// Whether this is a leaf whose invitation has filters. Its clients have no right to the filters of other brokers,
     /// so no report may show one.
     pub(crate) fn hides_other_filters(&self) -> bool {
-        self.uplink.as_ref().is_some_and(|uplink| uplink.is_confined)
+        self.uplink.as_ref().is_some_and(|uplink| uplink.own_bound.is_some())
+    }
+
+    /// Whether this leaf's invitation forbids an event, so that its parent may have left out the filters that match it.
+    pub(crate) fn is_beyond_invitation(&self, event: &Event) -> bool {
+        self.uplink.as_ref().and_then(|it| it.own_bound.as_ref()).is_some_and(|bound| !bound.may_publish(event))
     }
 
     /// The bound of this leaf, if it keeps the events outside it local.
