@@ -101,6 +101,11 @@ impl Archive {
         self.hubs.contains_key(&hub)
     }
 
+    /// The followed hubs that are unreachable. Their archives may have entries that this one lacks.
+    pub(crate) fn absent_hubs(&self) -> impl Iterator<Item = BrokerId> {
+        self.hubs.keys().copied().filter(|hub| !self.reachable.contains(hub))
+    }
+
     /// Begins or ends the exchange with another hub.
     pub(crate) fn set_followed(&mut self, id: BrokerId, is_followed: bool, net: &mut Network) {
         if is_followed {

@@ -9,6 +9,7 @@ use crate::overlay::interest::Network;
 use crate::overlay::routing::FAILOVER_TIMEOUT;
 use crate::streams::base::Base;
 use crate::{BrokerId, Time};
+use std::collections::BTreeSet;
 
 impl Replays {
     /// Notifies the client when it has received all earlier events, after reporting the unreachable sources.
@@ -97,7 +98,7 @@ impl Replays {
         }
     }
 
-    /// The number of sources that a durable feed has to do without for now, and that may have events for its leaf.
+    /// The number of sources and archives that a durable feed has to do without, and that may have events for its leaf.
     fn count_absent_sources(&self, replay: &Replay, base: &Base, net: &Network) -> u64 {
         let Target::Feed(leaf, _) = replay.target else { return 0 };
         if self.stream == Stream::Reliable || !net.has_plain_feeds(leaf) {
@@ -110,7 +111,8 @@ impl Replays {
                 && !base.readers.is_source_retired(**source, base.journal, &net.cx)
                 && replay.may_want_from(**source, base, net)
         };
-        replay.sources.iter().filter(is_delayed).count() as u64
+        let sources = replay.sources.iter().filter(is_delayed).map(|(source, _)| *source);
+        sources.chain(self.archive.absent_hubs()).collect::<BTreeSet<_>>().len() as u64
     }
 
     /// Checks the waiting replays of clients without delay, because a publisher has acknowledged their filters.

@@ -184,17 +184,16 @@ fn a_sync_fails_while_its_hub_cannot_copy_the_commands_of_another() {
 }
 
 #[test]
-fn a_sync_counts_an_absent_hub_only_if_that_may_have_commands() {
-    for (has_command, is_clean) in [(true, true), (true, false), (false, true)] {
+fn a_sync_counts_an_absent_hub_whose_archive_may_have_commands() {
+    for (has_published, is_clean) in [(true, true), (true, false), (false, true), (false, false)] {
         let mut site = Site::new(RetentionPolicy::Evict, Reads::Archive);
         let other = site.add_core("other", Reads::Archive);
         site.world.await_command(site.leaf, 2, durable_subscription("commands", "x > 100"));
-        site.world.publish_in(Mode::Durable, other, 101);
         site.world.advance(SETTLE_TIME);
-        assert_eq!(sync(&mut site, |_| {}), Ok(Synced { waiting: 1, delayed_sources: 0 }));
+        assert_eq!(sync(&mut site, |_| {}), Ok(Synced { waiting: 0, delayed_sources: 0 }));
         site.restart_offline();
-        if has_command {
-            site.world.publish_in(Mode::Durable, other, 102);
+        if has_published {
+            site.world.publish_in(Mode::Durable, other, 101);
         }
         if is_clean {
             site.world.stop(other)
@@ -202,11 +201,10 @@ fn a_sync_counts_an_absent_hub_only_if_that_may_have_commands() {
             site.world.kill(other)
         };
         site.world.advance(SECOND);
-        let delayed_sources = has_command.into();
-        assert_eq!(sync(&mut site, Site::connect), Ok(Synced { waiting: 1, delayed_sources }));
+        assert_eq!(sync(&mut site, Site::connect), Ok(Synced { waiting: 0, delayed_sources: 1 }));
         let other = start_core(&mut site.world, "other", Reads::Archive);
         site.world.link(other, site.hub);
         site.world.advance(SETTLE_TIME);
-        assert_eq!(sync(&mut site, |_| {}), Ok(Synced { waiting: 1 + delayed_sources, delayed_sources: 0 }));
+        assert_eq!(sync(&mut site, |_| {}), Ok(Synced { waiting: has_published.into(), delayed_sources: 0 }));
     }
 }
