@@ -9,8 +9,9 @@
 //! 3. In a converged network whose brokers can all store, a leaf keeps no segment for another broker. It is within its
 //!    limits, and it deletes the segments that it has sealed by then without the alarm. A full leaf prevents convergence
 //!    until it has asked its proxy again, which it must do within a minute.
-//! 4. When a wait for the upload succeeds, the events that the leaf had acknowledged before it are uploaded, unless
-//!    rules 1 and 2 have let it delete them. Under either policy, that includes the absent homes. The [rules for calls](super::calls) add to this.
+//! 4. When a wait for the upload succeeds, the events that the leaf had acknowledged before it are uploaded. Under
+//!    either policy, that includes the absent homes. An event that rules 1 and 2 have let the leaf delete is owed only
+//!    to the archive of a proxy. The [rules for calls](super::calls) add to this.
 //!
 //! # Exceptions
 //!
@@ -163,7 +164,10 @@ impl World {
         }
         self.oracle.history.count("leaf_releases_checked");
         self.note_absent_brokers(host, deleted);
-        let is_uploaded = |it: &(usize, &ReliableEvent)| self.missing_upload(host, [*it], Asker::Retention).is_none();
+        let is_uploaded = |it: &(usize, &ReliableEvent)| {
+            !self.proxies_since(host, it.1.time).is_empty()
+                && self.missing_upload(host, [*it], Asker::Retention).is_none()
+        };
         let released = Vec::from_iter(self.events_among(host, deleted).filter(is_uploaded).map(|(number, _)| number));
         self.oracle.uploads.released.extend(released);
         let uploads = &self.oracle.uploads;
@@ -196,12 +200,10 @@ impl World {
         let uploads = &self.oracle.uploads;
         let lost_upto =
             uploads.reported_losses(host).filter(|(moment, _)| *moment <= asked).map(|(_, upto)| upto).last();
-        let is_due = |number: &usize, event: &ReliableEvent| {
-            event.was_acknowledged_by(asked)
-                && lost_upto.flatten() < event.id.map(Position::from)
-                && !uploads.released.contains(number)
+        let is_due = |event: &ReliableEvent| {
+            event.was_acknowledged_by(asked) && lost_upto.flatten() < event.id.map(Position::from)
         };
-        let events = self.events_among(host, &entries).filter(|(number, event)| is_due(number, event));
+        let events = self.events_among(host, &entries).filter(|(_, event)| is_due(event));
         if let Some(missing) = self.missing_upload(host, events, Asker::Client) {
             let name = &self.hosts[host].name;
             self.complain(format!("leaf {name} confirms the upload of {missing}"));
@@ -313,9 +315,11 @@ impl World {
         };
         events.into_iter().filter(|(_, event)| is_promised(event)).find_map(|(number, event)| {
             let proxies = self.proxies_since(leaf, event.time);
+            let is_released = asker == Asker::Client && self.oracle.uploads.released.contains(&number);
             let reader = self
                 .lacking_subscription(number, event, &proxies, asker)
-                .or_else(|| self.lacking_archive(event, &proxies, asker))?;
+                .filter(|_| !is_released)
+                .or_else(|| self.lacking_archive(event, &proxies, asker, is_released))?;
             let id = event.id.map_or(String::new(), |id| format!(" ({id})"));
             Some(format!("publication {number}{id}, which is not stored for {reader}"))
         })
@@ -402,7 +406,13 @@ impl World {
     }
 
     /// Describes a proxy's archive, if all proxies have one that covers an event and none has committed it.
-    fn lacking_archive(&self, event: &ReliableEvent, proxies: &BTreeSet<usize>, asker: Asker) -> Option<String> {
+    fn lacking_archive(
+        &self,
+        event: &ReliableEvent,
+        proxies: &BTreeSet<usize>,
+        asker: Asker,
+        is_released: bool,
+    ) -> Option<String> {
         let leaf = &self.hosts[event.host];
         let uploads = &self.oracle.uploads;
         let may_diverge = leaf.was_restored || uploads.damaged_at.contains_key(&event.host);
@@ -417,7 +427,7 @@ impl World {
         if proxies.iter().all(lacks) {
             return Some(format!("the archive at broker {proxy}"));
         }
-        (asker == Asker::Client && proxies.len() == 1 && self.lacks_second_archive(event, *proxy))
+        (asker == Asker::Client && !is_released && proxies.len() == 1 && self.lacks_second_archive(event, *proxy))
             .then(|| "a second archive".into())
     }
 }
