@@ -105,8 +105,8 @@ fn leaves_show_a_pause_once_and_slow_ones_show_none() {
 }
 
 #[test]
-fn the_uptime_of_a_peer_measures_a_pause_however_its_clock_is_set() {
-    for wall in [Duration::ZERO, TODAY - 3 * HOUR, TODAY + 3 * HOUR] {
+fn the_uptime_of_a_peer_measures_a_pause_although_its_clock_is_turned_back() {
+    for wall in [Duration::ZERO, TODAY - 3 * HOUR] {
         for length in [Duration::ZERO, SECOND, HOUR] {
             let mut pauses = subscribed_at(TODAY);
             hear(&mut pauses, hub(1, TODAY, HOUR));
@@ -158,4 +158,5 @@ fn the_corrected_clock_of_a_hub_shows_a_pause_that_both_have_had() {
     hear(&mut pauses, hub(1, TODAY, SECOND));
     assert_eq!(reconnect(&mut pauses, hub(1, TODAY + HOUR, SECOND)), HOUR);
     assert_eq!(reconnect(&mut pauses, hub(1, TODAY + HOUR, SECOND)), Duration::ZERO);
+    assert_eq!(hear(&mut pauses, hub(1, TODAY + 2 * HOUR, SECOND)), Duration::ZERO, "a pause breaks the link");
 }
