@@ -279,7 +279,13 @@ impl Replays {
             EntryKind::Unreachable => {
                 // A replay that asks all sources notices an absence by itself, but does not expect a retired source.
                 let resumes_across_retirement = reading.relies_on_bookmark && base.journal.is_retired(source);
-                progress.offset <= at
+                // One that has read beyond the head, at the source or at another hub, lacks the rest of that source too.
+                let lacks_rest = base.readers.is_source_retired(source, base.journal, &net.cx)
+                    && !base
+                        .journal
+                        .goodbye_of(source)
+                        .is_some_and(|it| it.is_reached(Stream::Durable, progress.offset));
+                (progress.offset <= at || lacks_rest)
                     && (!reading.asks_all || resumes_across_retirement)
                     && self.archive.covers(source)
                     && index.head(source).last == item.at
@@ -339,6 +345,7 @@ impl Replays {
             let gap = FeedGap { after: progress.offset, until: event_id(source, previous), age: age.running, lost };
             self.report_gap(key, gap, base.journal, net);
         }
+        let at = at.max(progress.offset);
         let (before, id) = (progress.offset.max(previous), event_id(source, at));
         (progress.offset, progress.is_before_window) = (at, false);
         progress.is_reported &= kind == EntryKind::Unreachable;
