@@ -291,10 +291,12 @@ impl World {
         })
     }
 
-    /// Whether a broker's own subscriptions or sessions have unacknowledged events.
+    /// Whether a broker's own subscriptions or sessions have unacknowledged events or dead letters.
     fn has_backlog(&mut self, host: usize) -> bool {
         let status = self.hosts[host].core.as_mut().map(|core| core.status_ext());
-        status.is_some_and(|it| it.durable_waiting + it.sessions_waiting > 0)
+        status.is_some_and(|it| {
+            it.durable_waiting + it.sessions_waiting > 0 || it.problems.iter().any(|it| it.kind == "dead_letters")
+        })
     }
 
     /// Describes the first event among those of a leaf that is not uploaded.
