@@ -44,7 +44,8 @@ impl Growth {
 
 impl Archive {
     pub(crate) fn lacking_problem(&self, journal: &Journal) -> Option<Problem> {
-        let mut lacking = self.lacking.iter().filter(|leaf| !journal.is_retired(**leaf));
+        let mut lacking =
+            self.lacking.iter().filter(|leaf| !journal.is_retired(**leaf) && !self.rejoining.contains(leaf));
         let first = lacking.next()?;
         let leaves = match lacking.count() {
             0 => format!("leaf {first}"),
