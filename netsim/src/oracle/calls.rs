@@ -15,6 +15,8 @@ use std::time::Duration;
 const ACQUAINTANCE_TIME: Duration = Duration::from_secs(60);
 /// The longest commit of a simulated disk, so that an event has been accepted this long after its publication.
 const COMMIT_TIME: Duration = Duration::from_secs(5);
+/// The log entry which says that a call has reported a loss.
+const LOSS_REPORT: [u8; 2] = [45, 1];
 
 impl World {
     pub(crate) fn note_failed_call(&mut self, leaf: usize, refusal: &Refusal) {
@@ -22,6 +24,12 @@ impl World {
         self.oracle.uploads.failures.insert(leaf, refusal.to_string());
         if refusal.rejection().is_some_and(|it| it.kind == RejectionKind::UploadLost) {
             self.oracle.history.count("upload_losses_reported");
+        }
+    }
+
+    /// Notes the entry with which a leaf fails its calls for a loss. A crash can end those before their replies.
+    pub(crate) fn note_loss_report(&mut self, leaf: usize, entry: &[u8]) {
+        if entry == LOSS_REPORT {
             self.oracle.uploads.note_reported_loss(leaf, self.oracle.history.moment());
         }
     }

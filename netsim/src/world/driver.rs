@@ -166,6 +166,7 @@ impl World {
             Output::Append { at, entry } => {
                 self.note_append(host, at, &entry);
                 self.audit_entry(host, at, &entry);
+                self.note_loss_report(host, &entry);
                 self.note_session_append(host, at, &entry);
                 self.submit_to_disk(host, DiskRequest::Append { at, entry, moment: self.oracle.history.moment() });
             }

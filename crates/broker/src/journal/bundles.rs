@@ -126,6 +126,8 @@ pub(crate) struct Carried {
     pub(crate) unsent_after: Option<Position>,
     /// Whether retention has deleted unsent events, and no wait for the upload has reported that.
     pub(crate) has_lost_upload: bool,
+    /// The entry of the last such report, which stands for all events before it.
+    pub(crate) loss_reported_at: Position,
 }
 
 impl Carried {

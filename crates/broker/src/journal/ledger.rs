@@ -352,7 +352,10 @@ impl Ledger {
             LogRecord::Carried(deletion) => self.apply_deletion(deletion),
             // It has no effect until a deletion lists it.
             LogRecord::Bundle(_) => {}
-            LogRecord::UploadLost { is_reported } => self.carried.has_lost_upload = !is_reported,
+            LogRecord::UploadLost { is_reported: false } => self.carried.has_lost_upload = true,
+            LogRecord::UploadLost { is_reported: true } => {
+                (self.carried.has_lost_upload, self.carried.loss_reported_at) = (false, at)
+            }
             LogRecord::GapForOne { name, gap } if name.is_empty() => self.apply_delay(*gap),
             LogRecord::GapForOne { name, gap } => self.change(name, |subscription| {
                 subscription.add_gap(*gap);

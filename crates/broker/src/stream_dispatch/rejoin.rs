@@ -5,6 +5,7 @@
 //! 1. The hub finds that when the leaf leads its fetch back. It then confirms nothing, and tells the leaf its head.
 //! 2. The leaf jumps to an incarnation above that head, unless it has one.
 //! 3. If it has events before its first such run that no hub has confirmed, it records that its next call has to fail.
+//!    Another hub may find the same divergence later, which is no second loss.
 //! 4. When that is stored, it names the position after which the archive continues. The archive records the range before
 //!    it, which readers fetch from the leaf.
 
@@ -26,7 +27,8 @@ impl Streams {
             return net.router.request_jump(head.incarnation, &mut net.cx);
         };
         let resume = start.max(self.sources.uploaded());
-        if self.sources.has_unstored_events(resume, &self.journal, &net.cx) {
+        let is_reported = resume <= self.journal.ledger().carried.loss_reported_at;
+        if !is_reported && self.sources.has_unstored_events(resume, &self.journal, &net.cx) {
             self.journal.record_lost_upload(false, &mut net.cx);
         }
         if let Deferral::Ready(_) = self.journal.queue_until_stored(OnCommit::Rejoin(resume), &mut net.cx) {

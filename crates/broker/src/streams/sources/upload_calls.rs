@@ -8,14 +8,15 @@
 //!    [every other hub](super::storage_poll).
 //! 4. A call fails at its deadline.
 //! 5. After retention has deleted unsent events, or the archive has passed over some, the next calls that would succeed
-//!    fail instead, and so do those that wait beside them. The log records that.
+//!    fail instead, and so do those that wait beside them. They fail when the log has stored that, because a device is
+//!    switched off right after its call. A crash in between fails them too.
 //! 6. A `sync` goes on to wait for the [events of the other direction](crate::stream_dispatch).
 
 use super::Sources;
 use super::upload::Holdup;
 use crate::context::Timer;
 use crate::envelope::Awaited;
-use crate::journal::Journal;
+use crate::journal::{Deferral, Journal, OnCommit};
 use crate::overlay::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::{ClientId, Position, Refusal, RejectionKind, Reply, RequestId, Time};
@@ -119,7 +120,7 @@ impl Sources {
         if self.upload.calls.is_empty() {
             return;
         }
-        let (has_loss, mut has_reported_loss) = (journal.ledger().carried.has_lost_upload, false);
+        let (has_loss, mut failing) = (journal.ledger().carried.has_lost_upload, Vec::new());
         for call in std::mem::take(&mut self.upload.calls.waiting) {
             let (client, request) = call.caller;
             if let Some(refusal) = journal.log_failure() {
@@ -127,18 +128,24 @@ impl Sources {
             } else if self.has_events_between(self.upload.calls.confirmed, call.target, journal, &net.cx) {
                 self.upload.calls.waiting.push(call);
             } else if has_loss || call.shares_loss {
-                net.cx.refuse(client, request, RejectionKind::UploadLost.refusal(UPLOAD_LOST));
-                has_reported_loss = has_loss;
+                failing.push(call.caller);
             } else if call.earlier_feeds.is_some() {
                 self.upload.calls.syncing.push(call);
             } else {
                 journal.reply_fenced(client, request, Reply::Stored, &mut net.cx);
             }
         }
-        if has_reported_loss {
+        if has_loss && !failing.is_empty() {
             journal.record_lost_upload(true, &mut net.cx);
             for call in &mut self.upload.calls.waiting {
                 call.shares_loss = true;
+            }
+        }
+        for (client, request) in failing {
+            let refusal = RejectionKind::UploadLost.refusal(UPLOAD_LOST);
+            let reply = OnCommit::Reply(client, request, Reply::Refused(refusal.clone()));
+            if !matches!(journal.queue_until_stored(reply, &mut net.cx), Deferral::Queued) {
+                net.cx.refuse(client, request, refusal);
             }
         }
         self.on_calls_changed(journal, net);

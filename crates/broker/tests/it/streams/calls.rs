@@ -69,6 +69,32 @@ fn the_first_call_after_a_reset_fails_and_the_site_is_archived_again() {
 }
 
 #[test]
+fn a_reset_fails_one_call_although_the_site_loses_its_power_and_meets_a_stalled_hub() {
+    let mut site = Site::new(RetentionPolicy::Evict, Reads::Archive);
+    let stalled = site.add_core("stalled", Reads::Archive);
+    site.world.advance(SETTLE_TIME);
+    reset(&mut site);
+    site.world.publish_in(Mode::Durable, site.leaf, 2);
+    site.world.attach(site.leaf, stalled);
+    site.world.advance(SECOND);
+    hang_disk(&mut site, stalled, true);
+    site.world.advance(60 * SECOND);
+    site.restart_offline();
+    site.connect();
+    site.world.advance(60 * SECOND);
+    site.restart_offline();
+    site.connect();
+    assert_fails(call(&mut site, 60).0, RejectionKind::UploadLost, "reset");
+    site.restart_offline();
+    site.world.attach(site.leaf, stalled);
+    site.world.advance(60 * SECOND);
+    assert!(!has_problem(&mut site, stalled, "leaf_not_archived"));
+    site.restart_offline();
+    site.connect();
+    assert_eq!(call(&mut site, 60).0, Ok(()));
+}
+
+#[test]
 fn a_call_waits_for_a_second_archive_only_while_that_can_store() {
     let mut site = Site::new(RetentionPolicy::Evict, Reads::Archive);
     let other = site.add_core("other", Reads::Archive);

@@ -435,6 +435,8 @@ fn one_call_fails_after_unsent_events_were_deleted() {
     site.restart_offline();
     site.connect();
     assert_fails(call(&mut site, 30).0, RejectionKind::UploadLost, "its retention has deleted");
+    site.restart_offline();
+    site.connect();
     assert_eq!(site.world.consumed(site.hub, 1), Vec::from_iter([1].into_iter().chain(152..=301)));
     assert_eq!((site.world.gaps(site.hub, 1).len(), call(&mut site, 30).0), (1, Ok(())));
 }
