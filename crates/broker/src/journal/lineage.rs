@@ -188,7 +188,7 @@ impl Positions<'_> {
 
     /// The fork of the known branch that has a position.
     pub(crate) fn known_fork(self, at: Position) -> Option<Position> {
-        // The start of a run lacks the base by which its entries are told apart.
+        // The start of a run has no base, so only its incarnation identifies that run.
         let is_foreign_start = !at.is_entry() && !self.history.incarnations.contains_key(&at.incarnation);
         let is_in = |seen: &Position| is_same_run(*seen, at) || is_foreign_start && seen.incarnation == at.incarnation;
         let has = |branch: &&Branch| branch.seen.iter().any(is_in);
