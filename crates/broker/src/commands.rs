@@ -8,7 +8,10 @@ use crate::mqtt::sessions::Layers;
 use crate::status::{MAX_LISTED_ROOTS, broker_status, describe_scope, merging_status, predicate_status, root_status};
 use crate::streams::{Namespace, ReplayOptions, ReplayRequest, Selection};
 use crate::trace::{Tracer, durable_misses, group_misses, trace_brokers, trace_leaves, trace_parent, traced};
-use crate::{ClientId, Command, Nack, Refusal, Reply, RequestId, Retry, Status, StatusExt, Time, Trace};
+use crate::{
+    BrokerId, ClientId, Command, FleetBroker, Nack, Refusal, Reply, RequestId, Retry, SitePlace, Status, StatusExt,
+    Time, Trace,
+};
 use enroute_filter::{Event, Filter};
 use std::sync::Arc;
 
@@ -195,6 +198,7 @@ impl Broker {
         status.remote_filter_bytes = self.net.interest.remote().bytes as u64;
         status.summarised_brokers = self.net.interest.remote().summarised.len() as u64;
         status.unmerged_filters = self.net.interest.local().unmerged(&self.net.cx) as u64;
+        status.local_topics = self.net.cx.local_topics.latest_first();
         status.regions = self.net.router.regions(&self.net.cx);
         let (clients, groups) = (&self.local.clients.index, &self.local.groups);
         status.counters.forwarded_untested = self.net.interest.untested() + groups.untested();
@@ -242,6 +246,30 @@ impl Broker {
             brokers: trace_brokers(&mut tracer, net),
             leaves: trace_leaves(&mut tracer, net),
             parent: trace_parent(&mut tracer, net),
+            absent: streams.listing(net).absent_sites_for(event).collect(),
         }
+    }
+
+    /// The sites whose state this hub publishes, among those that may have changed since the last call and `also`.
+    pub fn sites_to_review(&mut self, also: &[BrokerId]) -> Vec<(BrokerId, FleetBroker)> {
+        self.streams.sites_to_review(also, &self.net)
+    }
+
+    /// Finds the connected site with this name, broker id or peer id.
+    ///
+    /// # Errors
+    /// It is unknown, absent or no site, or several brokers have the name.
+    pub fn locate_site(&self, site: &str) -> Result<SitePlace, Refusal> {
+        self.streams.listing(&self.net).locate_site(site)
+    }
+
+    /// Whether the roster knows a broker as a hub with an archive, or as a leaf that has been one.
+    pub fn has_been_hub(&self, broker: BrokerId) -> bool {
+        self.streams.journal.roster_record(broker).is_some_and(|it| it.entry.is_archiving)
+    }
+
+    /// Adds the names that the roster has to the broker ids in a sentence.
+    pub fn name_brokers(&self, text: &str) -> String {
+        self.streams.listing(&self.net).name_brokers(text)
     }
 }

@@ -422,6 +422,31 @@ pub enum Membership {
     },
     /// The renewed invitations that the driver now has for leaves, each with its peer id.
     Renewals(Vec<(String, LeafInvitation)>),
+    /// What the driver knows of a site's health and orders. It repeats this after each start.
+    Reported {
+        /// The site.
+        leaf: BrokerId,
+        /// The hub that the site had when its report was published.
+        hub: Option<BrokerId>,
+        /// That report.
+        report: enroute_types::SiteReport,
+        /// Whether a list of hubs waits for the site.
+        has_pending_hubs: bool,
+    },
+}
+
+/// The hub to which a site is connected.
+#[derive(Clone, Debug)]
+pub enum SitePlace {
+    /// This one. The value is the site's id.
+    Here(BrokerId),
+    /// Another one.
+    Elsewhere {
+        /// Its name and id.
+        name: String,
+        /// Its key and addresses.
+        hub: enroute_types::Home,
+    },
 }
 
 /// The invitation of a leaf, with `None` for a filter that permits everything.

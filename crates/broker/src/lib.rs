@@ -141,7 +141,7 @@ pub use envelope::{
 };
 pub use io::{
     After, Erasure, Fetched, Input, Interested, Keeping, LeafInvitation, LogEntry, Membership, Neighbour, Notice,
-    Recovered,
+    Recovered, SitePlace,
 };
 pub use journal::{BlockFilter, Effect, LOG_FORMAT, SummaryBuilder};
 pub use memory::{MemoryReserve, StoredMemory};

@@ -52,6 +52,8 @@ pub(crate) enum Command {
     Live(crate::commands::live::Options),
     /// Serve a named table of the latest event of each key, which `enroute live` can query from anywhere
     Table(crate::commands::tables::Options),
+    /// Make a stored table stop reporting its losses so far, once you have published the missing rows again
+    AcceptLosses(crate::commands::tables::AcceptOptions),
     /// Send a request and print the reply
     Request(request::Options),
     /// Advertise what will be published, so that publishers start without a delay
@@ -78,7 +80,7 @@ pub(crate) enum Command {
     /// Edit and inspect filter sets: durable subscriptions with many named filters
     #[command(subcommand)]
     Set(crate::commands::set::SetCommand),
-    /// Set up a fleet of hubs and sites, list its brokers, or retire one
+    /// Set up a fleet of hubs and sites, watch and steer its sites, or remove a broker
     #[command(subcommand)]
     Fleet(crate::commands::fleet::FleetCommand),
     /// Show or delete the producer id of an idempotent producer

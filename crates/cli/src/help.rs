@@ -5,7 +5,10 @@ use clap::Command;
 /// The headings and their commands. A command that is not named here appears under [`OTHER`].
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Get started", &["demo", "run", "pub", "sub"]),
-    ("Build applications", &["filter", "durable", "set", "live", "table", "request", "advertise", "producer"]),
+    (
+        "Build applications",
+        &["filter", "durable", "set", "live", "table", "accept-losses", "request", "advertise", "producer"],
+    ),
     ("Diagnose", &["status", "top", "trace"]),
     ("Operate brokers", &["config", "fleet", "replicas", "backup", "log", "sync", "wait-uploaded"]),
     ("Control access", &["network", "invite", "key", "token", "access"]),

@@ -65,6 +65,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Sub(options) => commands::subscribe::run(options),
         Command::Live(options) => commands::live::run(options),
         Command::Table(options) => commands::tables::run(options),
+        Command::AcceptLosses(options) => commands::tables::accept_losses(&options),
         Command::Request(options) => commands::request::run(options),
         Command::Advertise(options) => commands::advertise::run(options),
         Command::WaitUploaded(options) => commands::wake::wait_uploaded(&options),

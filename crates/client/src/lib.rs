@@ -45,15 +45,17 @@ pub use builder::{Builder, connect};
 #[doc(hidden)]
 pub use enroute_client_core::conversion;
 pub use enroute_client_core::{
-    Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState, ConnectionStatus, Delivery,
-    DroppedEvents, DurableHandle, DurableInfo, DurableListing, DurableOptions, Health, HealthState, IncompleteReplay,
-    InvalidResumeToken, LinkCompression, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, Notice, Options,
-    PeerStatus, ProducerInfo, Publication, Publisher, RefusedStatus, RequestError, ResumeToken, SlowSubscriber,
-    StartPosition, StatusReport, Subscribed, SubscriptionTrace, Synced, Trace, Verdict, WaitingEvent, WhenFull,
-    chain_digest,
+    AbsentSite, Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState,
+    ConnectionStatus, Delivery, DroppedEvents, DurableHandle, DurableInfo, DurableListing, DurableOptions, Health,
+    HealthState, IncompleteReplay, InvalidResumeToken, LinkCompression, LinkQueueStatus, LinkReason, MemberStatus,
+    NodeStatus, Notice, Options, PeerStatus, ProducerInfo, Publication, Publisher, RefusedStatus, RequestError,
+    ResumeToken, SlowSubscriber, StartPosition, StatusReport, Subscribed, SubscriptionTrace, Synced, Trace, Verdict,
+    WaitingEvent, WhenFull, chain_digest,
 };
 pub use enroute_client_core::{DiskUsage, KEEP_ALIVE_RANGE, LinkTraffic, MemoryUsage, Resources};
-pub use enroute_client_core::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
+pub use enroute_client_core::{
+    FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, SiteReport, Standing,
+};
 pub use enroute_client_core::{KeyedReceipt, ReplicaRole, ReplicaSetStatus, ReplicaStatus, TraceContext};
 pub use enroute_client_core::{consumer, filter_set, live, topic};
 pub use enroute_filter::{

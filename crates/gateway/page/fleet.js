@@ -22,6 +22,11 @@
  * @property {FleetInvitation | null} [invitation]
  * @property {{ at: number, reason: string } | null} [last_refusal]
  * @property {number | null} [backlog]
+ * @property {string | null} [version]
+ * @property {string | null} [health]
+ * @property {string[]} [problems]
+ * @property {number | null} [last_event_seconds]
+ * @property {boolean} [has_pending_hubs]
  */
 
 /**
@@ -36,7 +41,7 @@
  * @property {FleetBroker[]} brokers
  */
 
-const FLEET_CELLS = ["", "", "", "number", "number", "lines", "lines", "lines"];
+const FLEET_CELLS = ["", "", "", "lines", "number", "number", "number", "", "lines", "lines", "lines"];
 const NAME_ORDER = new Intl.Collator("en", { numeric: true });
 const NOT_ADMITTED = ["expired", "revoked", "refused"];
 
@@ -73,11 +78,12 @@ function fleetRights({ publish, subscribe }) {
  * @param {FleetBroker} broker
  * @returns {string}
  */
-function fleetNote({ state, peer_id, last_refusal: refusal, has_duplicate_key, is_drained }) {
+function fleetNote({ state, peer_id, last_refusal: refusal, has_duplicate_key, is_drained, has_pending_hubs }) {
   // The peer id would fill the row.
   const reason = peer_id ? refusal?.reason.split(peer_id).join("…") : refusal?.reason;
   const notes = [
     has_duplicate_key ? "duplicate key" : is_drained ? "drained" : "",
+    has_pending_hubs ? "new hubs pending" : "",
     refusal && state !== "online" ? `Refused ${fleetTime(refusal.at)}: ${reason}` : "",
   ];
   return notes.filter(Boolean).join("\n");
@@ -87,8 +93,9 @@ function fleetNote({ state, peer_id, last_refusal: refusal, has_duplicate_key, i
  * @param {FleetBroker} broker
  * @returns {boolean}
  */
-function needsAttention({ standing, state, has_duplicate_key }) {
-  return NOT_ADMITTED.includes(standing ?? "") || state === "overdue" || has_duplicate_key;
+function needsAttention({ standing, state, health, has_duplicate_key }) {
+  const isDegraded = health === "degraded";
+  return NOT_ADMITTED.includes(standing ?? "") || state === "overdue" || isDegraded || has_duplicate_key;
 }
 
 /**
@@ -110,8 +117,11 @@ function fillFleetRow(row, broker) {
     broker.name || broker.id,
     broker.hub || broker.last_refusal ? "leaf" : "core",
     isShutOut ? `${broker.standing}` : broker.state,
+    [broker.health ?? "–", ...(broker.problems ?? [])].join("\n"),
     broker.absent_seconds == null ? "–" : duration(broker.absent_seconds),
+    broker.last_event_seconds == null ? "–" : `${duration(broker.last_event_seconds)} ago`,
     broker.backlog == null ? "–" : number(broker.backlog),
+    broker.version ?? "–",
     fleetInvitation(broker),
     broker.invitation ? fleetRights(broker.invitation) : "–",
     fleetNote(broker),
@@ -119,7 +129,8 @@ function fillFleetRow(row, broker) {
   texts.forEach((text, column) => setText(row.children[column], text));
   row.children[0].setAttribute("title", broker.id);
   for (const column of [0, 2]) row.children[column].classList.toggle("bad", needsAttention(broker));
-  row.children[5].classList.toggle("bad", broker.standing === "expiring" || broker.standing === "expired");
+  row.children[3].classList.toggle("bad", broker.health === "degraded");
+  row.children[8].classList.toggle("bad", broker.standing === "expiring" || broker.standing === "expired");
 }
 
 /**

@@ -48,7 +48,7 @@ async function traceEvent() {
   byId("others").parentElement.hidden = !others.length;
 }
 
-function sumUp({ subscriptions, durable, groups, complete, denial }, brokers) {
+function sumUp({ subscriptions, durable, groups, absent = [], complete, denial }, brokers) {
   const links = new Set(ways.flatMap((way) => way.slice(1).map((id, index) => [way[index], id].sort().join())));
   const here = subscriptions.filter((one) => one.wants).length + durable.length;
   const words = [
@@ -58,6 +58,9 @@ function sumUp({ subscriptions, durable, groups, complete, denial }, brokers) {
     here ? `${counted(here, "local subscription")} would match.` : "No local subscription would match.",
     durable.length && `It would be stored for ${durable.join(", ")}.`,
     groups.length && `One member of each of ${groups.join(", ")} would receive it.`,
+    absent.length &&
+      `If it is durable, it waits for the stored subscriptions of ${counted(absent.length, "absent site")}: ` +
+        `${absent.slice(0, LISTED).map(({ id, name }) => name || id).join(", ")}.`,
     denial && `Other brokers may want it too. Fetching their filters needs the right to publish it, but ${denial}.`,
     !complete && !denial && "Subscriptions are still synchronizing, so the result may be incomplete.",
   ];

@@ -217,6 +217,7 @@ fn refused(refusal: &enroute_types::Refusal) -> (StatusCode, &'static str) {
             Some(RejectionKind::AlreadyExists) => (StatusCode::CONFLICT, "already_exists"),
             Some(RejectionKind::FilterChange) => (StatusCode::CONFLICT, "filter_change"),
             Some(RejectionKind::InUse) => (StatusCode::CONFLICT, "in_use"),
+            Some(RejectionKind::WouldDiscard) => (StatusCode::CONFLICT, "would_discard"),
             Some(RejectionKind::KeyReused) => (StatusCode::UNPROCESSABLE_ENTITY, "key_reused"),
             Some(RejectionKind::Unsupported) => (StatusCode::CONFLICT, "unsupported"),
             Some(RejectionKind::HomeUnreachable) => (StatusCode::SERVICE_UNAVAILABLE, "home_unreachable"),

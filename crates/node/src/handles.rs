@@ -6,6 +6,7 @@ use crate::clients::ClientContext;
 use crate::config::memory_limit::Shares;
 use crate::event_loop::LoopContext;
 use crate::links::LinkContext;
+use crate::links::steering::Steering;
 use crate::local::LocalBroker;
 use crate::membership::renewals::Renewals;
 use crate::membership::revocations::Revocations;
@@ -17,6 +18,7 @@ use crate::security::access::Access;
 use crate::security::admission::Admission;
 use crate::security::refusals::Refusals;
 use crate::security::signatures::RecordVerifier;
+use crate::sites::Sites;
 use crate::status::StatusReporter;
 use crate::status::health::HealthTracker;
 use crate::status::remote_addresses::RemoteAddresses;
@@ -43,6 +45,8 @@ pub(crate) struct Handles {
     pub(crate) problems: Arc<Problems>,
     pub(crate) remote_addresses: Arc<RemoteAddresses>,
     pub(crate) status: Arc<StatusReporter>,
+    pub(crate) steering: Arc<Steering>,
+    sites: Arc<Sites>,
     /// The last peers that a reload has configured. It is never set to an empty list.
     pub(crate) reloaded_peers: watch::Sender<Vec<Multiaddr>>,
     /// The events that the shutdown could not send.
@@ -89,6 +93,8 @@ impl Handles {
             health: status.health.clone(),
             problems: status.problems.clone(),
             remote_addresses: status.remote_addresses.clone(),
+            steering: Arc::new(Steering::open(status.local.clone(), swarm.clone(), status.problems.clone())),
+            sites: Arc::new(Sites::new()),
             status,
             core,
             swarm,
@@ -143,6 +149,9 @@ impl Handles {
             health: self.health.clone(),
             lost_at_shutdown: self.lost_at_shutdown.clone(),
             renewals: self.renewals.clone(),
+            status: self.status.clone(),
+            sites: self.sites.clone(),
+            steering: self.steering.clone(),
             records: RecordVerifier::new(self.local.clone(), self.admission.clone(), self.refusals.clone()),
             core_links: AtomicUsize::new(0),
             uncounted_links: AtomicUsize::new(0),
@@ -161,6 +170,7 @@ impl Handles {
             refusals: self.refusals.clone(),
             health: self.health.clone(),
             status: self.status.clone(),
+            sites: self.sites.clone(),
             long_filters: self.long_filters.clone(),
             budget: self.budget.clone(),
             reporters: self.reporters.clone(),

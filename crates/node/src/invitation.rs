@@ -1,4 +1,4 @@
-//! Invitations and revocations: statements that the key of a closed network signs.
+//! Invitations, revocations and lists of hubs: statements that the key of a closed network signs.
 //!
 //! Each is a JSON object followed by a signature, in URL-safe base64. A network is named by its public key, written as
 //! a peer id.
@@ -9,15 +9,16 @@ use enroute_broker::Bound;
 use enroute_filter::Filter;
 use enroute_types::RevocationInfo;
 use enroute_types::rights::{guard_publish, guard_read};
-use libp2p::PeerId;
 use libp2p::identity::{Keypair, PublicKey};
+use libp2p::{Multiaddr, PeerId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The signed bytes begin with the kind of statement, so that one kind cannot pass for the other.
+/// The signed bytes begin with the kind of statement, so that one kind cannot pass for another.
 const INVITATION_PREFIX: &[u8] = b"enroute-invitation-1\n";
 const REVOCATION_PREFIX: &[u8] = b"enroute-revocation-1\n";
+const HUBS_PREFIX: &[u8] = b"enroute-hubs-1\n";
 const SIGNATURE_BYTES: usize = 64;
 /// The size of the largest invitation that fits a handshake.
 const MAX_INVITATION_BYTES: usize = 2 << 10;
@@ -83,6 +84,20 @@ pub(crate) struct Revocation {
     pub(crate) at: u64,
 }
 
+/// The hubs that a site is to dial. It is no part of the invitation, because release 0.1.7 refuses unknown fields there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct HubList {
+    /// The network's public key.
+    pub network: PeerId,
+    /// The site.
+    pub peer: PeerId,
+    /// The time of issue in milliseconds since 1970. A later list replaces an earlier one.
+    pub issued_ms: u64,
+    /// The addresses, in failover order.
+    pub hubs: Vec<Multiaddr>,
+}
+
 impl Invitation {
     /// Creates an invitation that is valid for `days` from `now`. `key` is the network's key.
     pub fn new(key: &Keypair, peer: PeerId, role: Invited, now: u64, days: u32) -> Invitation {
@@ -141,6 +156,11 @@ impl Invitation {
         *self == Invitation { since: self.since, until: self.until, ..other.clone() }
     }
 
+    /// Whether it lets its holder be a core broker without restrictions.
+    pub(crate) fn is_for_hub(&self) -> bool {
+        self.role == Invited::Core && self.publish.is_none() && self.subscribe.is_none()
+    }
+
     /// The filters as they were written, or `None` if the invitation permits everything.
     pub(crate) fn filters(&self) -> Option<Bound> {
         let [publish, subscribe] =
@@ -175,6 +195,35 @@ impl SignedInvitation {
 impl From<(Invitation, Bytes)> for SignedInvitation {
     fn from((invitation, bytes): (Invitation, Bytes)) -> SignedInvitation {
         SignedInvitation { invitation, bytes }
+    }
+}
+
+impl HubList {
+    /// Signs the list, and returns it as one line of text for `enroute fleet apply`.
+    ///
+    /// # Errors
+    /// The key cannot sign, or the list is empty or exceeds 2 KiB.
+    pub fn sign(&self, key: &Keypair) -> Result<String, String> {
+        let signed = sign_statement(key, HUBS_PREFIX, self)?;
+        match signed.len() {
+            _ if self.hubs.is_empty() => Err("the list of hubs is empty".into()),
+            length if length > MAX_INVITATION_BYTES => {
+                Err(format!("the list of hubs has {length} bytes, more than {MAX_INVITATION_BYTES}: name fewer hubs"))
+            }
+            _ => Ok(BASE64URL_NOPAD.encode(&signed)),
+        }
+    }
+
+    /// Parses the text form of a list and verifies its signature. Also returns its binary form.
+    pub fn read(text: &str) -> Option<(HubList, Bytes)> {
+        let bytes =
+            BASE64URL_NOPAD.decode(text.trim().as_bytes()).ok().filter(|it| it.len() <= MAX_INVITATION_BYTES)?;
+        Some((HubList::verify(&bytes)?, bytes.into()))
+    }
+
+    /// Decodes a list if the network that it names has signed it.
+    pub(crate) fn verify(bytes: &[u8]) -> Option<HubList> {
+        verify_statement(HUBS_PREFIX, bytes, |it: &HubList| it.network).filter(|it| !it.hubs.is_empty())
     }
 }
 

@@ -63,6 +63,7 @@ mod config;
 mod endpoints;
 mod error;
 mod event_loop;
+mod fleet_client;
 mod frames;
 mod handles;
 mod invitation;
@@ -83,6 +84,7 @@ mod releases;
 mod revocation_client;
 mod run_clock;
 mod security;
+mod sites;
 mod status;
 mod storage;
 mod tasks;
@@ -96,7 +98,7 @@ pub use config::settings::{RetainedMessages, Settings};
 pub use config::{FullLink, LinkProfile, NodeConfig};
 pub use enroute_broker::{ClientIds, Interested, RetentionPolicy};
 pub use enroute_client_core::{
-    AccessStatus, Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState,
+    AbsentSite, AccessStatus, Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState,
     ConnectionStatus, Delivery, LinkCompression, LinkQueueStatus, LinkReason, MemberStatus, NodeStatus, Notice,
     Options, PeerStatus, Publication, Publisher, RefusedStatus, RequestError, SlowSubscriber, Subscribed,
     SubscriptionTrace, Trace, Verdict, WhenFull,
@@ -118,9 +120,9 @@ pub use enroute_types::RevocationInfo;
 pub use enroute_types::{
     BrokerId, Denial, EventId, Gap, Mode, Problem, Receipt, Refusal, Rejection, RejectionKind, Right, StatusExt,
 };
-pub use enroute_types::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
+pub use enroute_types::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, SiteReport, Standing};
 pub use error::NodeError;
-pub use invitation::{Invitation, Invited, REVOCATION, read_invitation, read_revocation, revoke};
+pub use invitation::{HubList, Invitation, Invited, REVOCATION, read_invitation, read_revocation, revoke};
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};
 pub use node::{Node, StopReason};

@@ -122,6 +122,17 @@ impl Node {
         self.handles.problems.of_tables.lock().push(source);
     }
 
+    /// The operators' requests that a stored table accept its losses. This is internal to Enroute's crates.
+    #[doc(hidden)]
+    pub fn requests_to_accept_losses(
+        &self,
+        table: &str,
+    ) -> tokio::sync::mpsc::Receiver<tokio::sync::oneshot::Sender<()>> {
+        let (sender, requests) = tokio::sync::mpsc::channel(1);
+        self.handles.problems.stored_tables.lock().insert(table.to_owned(), sender);
+        requests
+    }
+
     /// Adds the rows that a stored table evicts to the node's counters. This is internal to Enroute's crates.
     #[doc(hidden)]
     pub fn report_table_evictions(&self, source: Box<dyn Fn() -> u64 + Send + Sync>) {

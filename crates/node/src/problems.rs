@@ -2,7 +2,9 @@
 
 use enroute_types::Problem;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
+use tokio::sync::{mpsc, oneshot};
 
 type Source = Box<dyn Fn() -> Vec<Problem> + Send + Sync>;
 type Counter = Box<dyn Fn() -> u64 + Send + Sync>;
@@ -16,6 +18,8 @@ pub(crate) struct Problems {
     pub(crate) of_tables: Mutex<Vec<Source>>,
     /// The number of rows that each stored table has evicted.
     pub(crate) evicted_rows: Mutex<Vec<Counter>>,
+    /// The task of each stored table, which answers when it has accepted its losses.
+    pub(crate) stored_tables: Mutex<BTreeMap<String, mpsc::Sender<oneshot::Sender<()>>>>,
     /// Whether durable events are waiting for disk space.
     pub(crate) is_disk_full: AtomicBool,
 }

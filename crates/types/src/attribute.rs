@@ -3,7 +3,7 @@
 //! These names are in stored events and on the wire, so they never change. The JSON reader's own markers are defined in
 //! `enroute-filter`, and the marks in announced filters, which no event has, in `enroute-broker`.
 
-use enroute_filter::{Conjunction, Constraint, Filter, Limits, Test};
+use enroute_filter::{Conjunction, Constraint, Event, Filter, Limits, Test, ValueRef};
 
 /// Starts the attributes that instruct brokers, or that Enroute sets.
 pub const ENROUTE_PREFIX: &str = "enroute.";
@@ -52,6 +52,17 @@ pub const REVOCATION_LIST: &str = "enroute.revocations";
 pub const REVOCATION_RECIPIENT: &str = "enroute.revocations_for";
 /// The digest of the sender's list, in a request for the whole list or in the reply of a neighbour.
 pub const REVOCATION_DIGEST: &str = "enroute.revocations_digest";
+
+/// No event has it. The hubs' own subscription to the topics below [`FLEET_LEVEL`] tests its absence.
+pub const FLEET: &str = "enroute.fleet";
+/// The first level of the topics with the states of sites and the orders for them. Only hubs publish there.
+pub const FLEET_LEVEL: &str = "$fleet";
+
+/// Whether the topic of an event, or its first level alone, would let it pass for a hub's message about a site.
+pub fn is_about_fleet(event: &Event) -> bool {
+    let first_level = |name| event.get(name).and_then(ValueRef::as_str)?.split('/').next();
+    ["topic", "topic.l1"].into_iter().any(|name| first_level(name) == Some(FLEET_LEVEL))
+}
 
 /// Starts the attributes that describe an MQTT message.
 pub const MQTT_PREFIX: &str = "mqtt.";

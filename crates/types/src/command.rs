@@ -205,6 +205,21 @@ pub enum Command {
     RetireBroker {
         /// Its name, broker id or peer id.
         broker: Arc<str>,
+        /// Whether to discard the events and subscriptions that only a hub has. Otherwise such a hub is not retired.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        force: bool,
+    },
+    /// Asks a connected site for its status. The reply is [`Reply::SiteStatus`] or [`Reply::SiteElsewhere`].
+    SiteStatus {
+        /// Its name, broker id or peer id.
+        site: Arc<str>,
+    },
+    /// Hands signed invitations and lists of hubs to all hubs. The reply is [`Reply::Count`], of those that were new.
+    ApplyOrders(Vec<String>),
+    /// Makes a stored table of this broker stop reporting its losses so far. The reply is `Stored`.
+    AcceptLosses {
+        /// The table.
+        table: Arc<str>,
     },
     /// Operates on one filter set of this broker.
     FilterSet {
@@ -283,7 +298,10 @@ impl Command {
                 SessionCommand::Open { name, .. } => name,
                 _ => "",
             },
-            Command::RetireBroker { broker } => broker,
+            Command::RetireBroker { broker, .. } => broker,
+            Command::SiteStatus { site } => site,
+            Command::ApplyOrders(_) => "",
+            Command::AcceptLosses { table } => table,
             Command::State(name, _) => name,
             Command::Age | Command::AwaitSources(_) | Command::WaitUploaded { .. } | Command::Sync { .. } => "",
             Command::ListSessions { after } | Command::ListFleet { after } => after.as_deref().unwrap_or_default(),

@@ -5,14 +5,14 @@
 //! the same rules for clients, groups and filters.
 
 use crate::BrokerId;
-use crate::attribute::{REVOCATION, REVOCATION_LIST, REVOCATION_RECIPIENT};
+use crate::attribute::{FLEET, REVOCATION, REVOCATION_LIST, REVOCATION_RECIPIENT};
 use std::net::IpAddr;
 
 /// Whether the node or its gateway has connected a client for its own work.
 pub fn is_internal_client(peer_id: &str, software: &str) -> bool {
     let words: Vec<&str> = software.split(' ').collect();
     let has_internal_name = match &words[..] {
-        ["follows", "revocations"]
+        ["follows", "revocations" | "sites"]
         | ["http", "gateway" | "trace"]
         | ["mqtt", "$SYS" | "shared"]
         | ["mqtt", "retained", "messages"] => true,
@@ -28,12 +28,13 @@ pub fn is_internal_group(name: &str) -> bool {
     name == REVOCATION_LIST
 }
 
-/// Whether brokers use this conjunction to exchange revocations or retained messages.
+/// Whether brokers use this conjunction to exchange revocations, retained messages or the states of sites.
 pub fn is_internal_filter(text: &str) -> bool {
     match text.split_once(' ') {
         Some((REVOCATION | REVOCATION_LIST, test)) => test == "IS NOT NULL",
         Some((REVOCATION_RECIPIENT, test)) => !test.contains("IS NULL") && !test.contains(" AND "),
-        _ => text.starts_with("enroute.not_for_maps IS NULL AND "),
+        Some(("enroute.not_for_maps" | FLEET, rest)) => rest.starts_with("IS NULL AND "),
+        _ => false,
     }
 }
 
@@ -64,6 +65,7 @@ mod tests {
             ("enroute.revocation IS NOT NULL", true),
             ("enroute.revocations_for IN ('a', 'b…", true),
             ("enroute.not_for_maps IS NULL AND mqtt.retain = TRUE", true),
+            ("enroute.fleet IS NULL AND topic.l1 = '$fleet'", true),
             ("mqtt.retain = TRUE", false),
             ("enroute.failed = 'orders'", false),
             ("enroute.revocations_for IS NULL", false),

@@ -59,7 +59,7 @@ pub use subjects::{
 };
 pub use subjects::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
 pub use subjects::{FilterBatch, FilterPage, NameHash, NamedFilter, RefusedFilter, SetCommand};
-pub use subjects::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
+pub use subjects::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, SiteReport, Standing};
 pub use subjects::{Nack, Retry};
 pub use subjects::{
     OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry, SessionInfo, SessionNotice, SessionPage,
@@ -67,7 +67,7 @@ pub use subjects::{
 };
 pub use subjects::{RetainedPage, RetainedQuery, RetainedStatus};
 pub use subjects::{StateBytes, StateCommand};
-pub use trace::{BrokerTrace, SubscriptionTrace, Trace, Verdict};
+pub use trace::{AbsentSite, BrokerTrace, SubscriptionTrace, Trace, Verdict};
 
 /// The name of a stored table's durable subscription is this prefix and the table's name.
 pub const TABLE_SUBSCRIPTION_PREFIX: &str = "enroute.table.";

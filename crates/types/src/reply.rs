@@ -101,6 +101,15 @@ pub enum Reply {
     SourceComplete(crate::BrokerId),
     /// The result of [`Command::Sync`](crate::Command::Sync).
     Synced(Synced),
+    /// The status of a site, as JSON.
+    SiteStatus(String),
+    /// The hub to which a site is connected, if it is not the asked one.
+    SiteElsewhere {
+        /// Its name, or else its id.
+        name: String,
+        /// Its key and addresses.
+        hub: Home,
+    },
 }
 
 /// The state of a leaf that has exchanged all durable events with its hubs.

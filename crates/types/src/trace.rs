@@ -22,6 +22,21 @@ pub struct Trace {
     pub leaves: Vec<BrokerTrace>,
     /// For a leaf broker, its parent, which would forward the event to the subscribers beyond it.
     pub parent: Option<BrokerTrace>,
+    /// The absent sites whose invitations let them receive it. Only they know their subscriptions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub absent: Vec<AbsentSite>,
+}
+
+/// A site that gets a durable event on its return, if it has a stored subscription for it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AbsentSite {
+    /// Its id in hexadecimal.
+    pub id: String,
+    /// Its name, which may be empty.
+    pub name: String,
+    /// The running time since the last contact.
+    pub absent_seconds: u64,
 }
 
 /// A client's subscription.

@@ -1,4 +1,5 @@
-//! The frames that only the two ends of a link see: probes, their acknowledgements, compressed blocks and renewals.
+//! The frames that only the two ends of a link see: probes, their acknowledgements, compressed blocks, and those
+//! between a hub and its site.
 //!
 //! Each broker appends its [`LinkFeatures`] to its [`DataHello`]. Every broker announces probes, and every dialler
 //! announces renewals. A link carries compressed blocks only if both brokers have announced them.
@@ -7,17 +8,26 @@
 //! | --- | --- | --- |
 //! | `0x08` acknowledgement | control | the number of probes, four bytes; flags, one byte: bit 0, the receiver is behind |
 //! | `0x09` renewal | control | an invitation |
+//! | `0x0a` storage | control | flags, one byte: bit 0, the hub can store |
+//! | `0x0b` report | control | a JSON object |
+//! | `0x0c` hubs | control | the hub's time in seconds since 1970, eight bytes; a signed list of hubs |
+//! | `0x0d` request for the status | control | none |
+//! | `0x0e` status | control | flags, one byte: bit 0, this is the last part; a part of a JSON object |
 //! | `0x12` probe | data | none |
 //! | `0x13` compressed block | data | the next part of a DEFLATE stream that contains event frames |
 
 use crate::frame::{PREFIX_SIZE, frame_length, put_fields};
 use crate::{DataHello, Frame, FrameReader, Kind, Traffic, WireError};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use enroute_types::MAX_INVITATION;
 
 const ACK: u8 = 0x08;
 const RENEWAL: u8 = 0x09;
 const STORAGE: u8 = 0x0a;
+const REPORT: u8 = 0x0b;
+const HUBS: u8 = 0x0c;
+const ASK_STATUS: u8 = 0x0d;
+const STATUS: u8 = 0x0e;
 const PROBE: u8 = 0x12;
 const COMPRESSED: u8 = 0x13;
 
@@ -25,6 +35,8 @@ const COMPRESSED: u8 = 0x13;
 pub const MAX_BLOCK_BYTES: usize = 64 << 10;
 /// The size limit of a compressed block. Incompressible data grows a little.
 const MAX_COMPRESSED_BYTES: usize = 2 * MAX_BLOCK_BYTES;
+/// The size limit of a site's report.
+const MAX_REPORT_BYTES: usize = 1 << 10;
 /// The size of the fields of a [`DataHello`].
 const DATA_HELLO_SIZE: usize = 16;
 
@@ -43,6 +55,8 @@ impl LinkFeatures {
     pub const RENEWALS: LinkFeatures = LinkFeatures(8);
     /// The dialler accepts [`LinkFrame::Storage`]. The acceptor has an archive that can store events.
     pub const STORAGE: LinkFeatures = LinkFeatures(16);
+    /// The dialler reports its health and takes orders. The acceptor is a hub that passes both on.
+    pub const SITE_CONTROL: LinkFeatures = LinkFeatures(32);
 
     /// The features that follow the fields of a [`DataHello`] in its frame.
     pub fn of_data_hello(frame: &Frame) -> LinkFeatures {
@@ -93,9 +107,30 @@ pub enum LinkFrame {
         /// Whether it can store now.
         can_store: bool,
     },
+    /// A site tells its hub the kinds of its problems, and which list of hubs it follows.
+    Report(Bytes),
+    /// A hub hands a site a list of hubs.
+    Hubs {
+        /// The hub's time in seconds since 1970, because the site's clock may be wrong.
+        now: u64,
+        /// The signed list.
+        list: Bytes,
+    },
+    /// A hub asks a site for its status.
+    AskStatus,
+    /// A part of the answer.
+    Status {
+        /// Whether the answer is complete.
+        is_last: bool,
+        /// At most [`LinkFrame::MAX_STATUS_PART`] bytes.
+        part: Bytes,
+    },
 }
 
 impl LinkFrame {
+    /// The size limit of a part of a status.
+    pub const MAX_STATUS_PART: usize = 4 << 10;
+
     /// Appends the frame.
     pub fn encode(&self, out: &mut BytesMut) {
         let mut put = |kind: u8, content: &[u8]| {
@@ -112,6 +147,10 @@ impl LinkFrame {
             LinkFrame::Compressed(block) => put(COMPRESSED, block),
             LinkFrame::Renewal(invitation) => put(RENEWAL, invitation),
             LinkFrame::Storage { can_store } => put(STORAGE, &[u8::from(*can_store)]),
+            LinkFrame::Report(report) => put(REPORT, report),
+            LinkFrame::Hubs { now, list } => put(HUBS, &[&now.to_le_bytes()[..], list].concat()),
+            LinkFrame::AskStatus => put(ASK_STATUS, &[]),
+            LinkFrame::Status { is_last, part } => put(STATUS, &[&[u8::from(*is_last)][..], part].concat()),
         }
     }
 }
@@ -130,6 +169,10 @@ impl FrameReader {
             (ACK, Traffic::Control) => (5..=5, Kind::Message),
             (RENEWAL, Traffic::Control) => (1..=MAX_INVITATION, Kind::Message),
             (STORAGE, Traffic::Control) => (1..=1, Kind::Message),
+            (REPORT, Traffic::Control) => (1..=MAX_REPORT_BYTES, Kind::Message),
+            (HUBS, Traffic::Control) => (9..=8 + MAX_INVITATION, Kind::Message),
+            (ASK_STATUS, Traffic::Control) => (0..=0, Kind::Message),
+            (STATUS, Traffic::Control) => (1..=1 + LinkFrame::MAX_STATUS_PART, Kind::Message),
             (PROBE, Traffic::Data) => (0..=0, Kind::Event),
             (COMPRESSED, Traffic::Data) => (1..=MAX_COMPRESSED_BYTES, Kind::Event),
             _ => return Err(WireError::UnknownKind { kind, traffic }),
@@ -149,6 +192,10 @@ impl FrameReader {
             (STORAGE, &[flags]) => LinkFrame::Storage { can_store: flags & 1 != 0 },
             (PROBE, _) => LinkFrame::Probe,
             (RENEWAL, _) => LinkFrame::Renewal(content),
+            (REPORT, _) => LinkFrame::Report(content),
+            (HUBS, mut fields) => LinkFrame::Hubs { now: fields.get_u64_le(), list: content.slice(8..) },
+            (ASK_STATUS, _) => LinkFrame::AskStatus,
+            (STATUS, &[flags, ..]) => LinkFrame::Status { is_last: flags & 1 != 0, part: content.slice(1..) },
             _ => LinkFrame::Compressed(content),
         }))
     }
@@ -168,7 +215,19 @@ mod tests {
 
     #[test]
     fn link_frames_keep_their_encodings_and_their_streams() {
-        let cases: [(LinkFrame, Traffic, &[u8]); 5] = [
+        let cases: [(LinkFrame, Traffic, &[u8]); 9] = [
+            (LinkFrame::Report(Bytes::from_static(b"{}")), Traffic::Control, &[3, 0, 0, 0, 0x0b, b'{', b'}']),
+            (
+                LinkFrame::Hubs { now: 258, list: Bytes::from_static(b"a") },
+                Traffic::Control,
+                &[10, 0, 0, 0, 0x0c, 2, 1, 0, 0, 0, 0, 0, 0, b'a'],
+            ),
+            (LinkFrame::AskStatus, Traffic::Control, &[1, 0, 0, 0, 0x0d]),
+            (
+                LinkFrame::Status { is_last: true, part: Bytes::from_static(b"a") },
+                Traffic::Control,
+                &[3, 0, 0, 0, 0x0e, 1, b'a'],
+            ),
             (LinkFrame::Storage { can_store: true }, Traffic::Control, &[2, 0, 0, 0, 0x0a, 1]),
             (LinkFrame::Renewal(Bytes::from_static(b"ab")), Traffic::Control, &[3, 0, 0, 0, 0x09, b'a', b'b']),
             (LinkFrame::Probe, Traffic::Data, &[1, 0, 0, 0, 0x12]),

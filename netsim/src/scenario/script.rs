@@ -380,7 +380,9 @@ impl Script {
             Step::CheckMqtt {} => simulator_only(World::check_mqtt),
             Step::SetArchive { enabled, .. } => simulator_only(move |world| world.set_archive(broker, enabled)),
             Step::Stop { .. } => simulator_only(move |world| world.stop(broker)),
-            Step::Retire { .. } => simulator_only(move |world| world.retire(client, broker)),
+            Step::Retire { force: true, .. } => simulator_only(move |world| world.retire(client, broker)),
+            Step::Retire { .. } => simulator_only(move |world| world.retire_if_dispensable(client, broker)),
+            Step::ChangeRole { leaf, .. } => simulator_only(move |world| world.change_role(broker, leaf)),
             Step::WaitUploaded { ms, sync, .. } => {
                 simulator_only(move |world| world.wait_uploaded(client, ms.into(), sync))
             }

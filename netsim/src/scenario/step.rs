@@ -486,6 +486,18 @@ pub enum Step {
         client: String,
         /// The absent broker.
         broker: String,
+        /// Whether it may discard what only that broker has. Without this, a retirement excuses no loss. Default: true.
+        #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
+        force: bool,
+    },
+    /// Starts a hub that is down in another role: as a leaf of its peers without a listener, like
+    /// `enroute fleet hand-over`, or as a hub again.
+    #[non_exhaustive]
+    ChangeRole {
+        /// A broker that the scenario defines as a core broker.
+        broker: String,
+        /// Whether it becomes a leaf.
+        leaf: bool,
     },
     /// Lets a client wait until its leaf's durable events are stored, like `enroute wait-uploaded`, while the following
     /// steps go on. The call may fail, but a success must be true.
@@ -1013,6 +1025,7 @@ impl Step {
             | Step::Sleep { broker, .. }
             | Step::Suspend { broker, .. }
             | Step::Retire { broker, .. }
+            | Step::ChangeRole { broker, .. }
             | Step::Restore { broker, .. }
             | Step::DamageLog { broker, .. }
             | Step::FailOver { broker, .. }

@@ -44,6 +44,8 @@ pub(crate) struct Absences {
     read_runs: BTreeSet<(usize, u64, usize)>,
     /// The ends of the losses that each broker has reported. A stored subscription repeats one for its next consumer.
     reported: BTreeSet<(usize, EventId, EventId)>,
+    /// The brokers that have been retired without force.
+    pub(crate) dispensed: BTreeSet<usize>,
 }
 
 impl Absences {
@@ -225,7 +227,14 @@ impl World {
         self.oracle.gap_causes.retired.insert(host, self.hosts[host].incarnation);
         self.oracle.gap_causes.retired_at.insert(host, (self.clients[client].host, u64::MAX));
         let broker = self.hosts[host].id.to_string().into();
-        self.ask_alone(client, PendingRequest::Retirement, Command::RetireBroker { broker });
+        self.ask_alone(client, PendingRequest::Retirement, Command::RetireBroker { broker, force: true });
+    }
+
+    /// The same without force. The broker must refuse, unless every reader still gets all durable events.
+    pub(crate) fn retire_if_dispensable(&mut self, client: usize, host: usize) {
+        self.oracle.disturb();
+        let command = Command::RetireBroker { broker: self.hosts[host].id.to_string().into(), force: false };
+        self.ask_alone(client, PendingRequest::Dispensing(host), command);
     }
 
     /// Lets a client wait until the durable events of its leaf are stored, and perhaps for those of the other direction.

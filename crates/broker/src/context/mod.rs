@@ -2,6 +2,7 @@
 
 mod delays;
 mod duplicates;
+mod local_topics;
 mod pauses;
 mod receivers;
 mod round_trips;
@@ -17,7 +18,9 @@ use crate::{
     Notice, Position, Receipt, Refusal, Reply, RequestId, Time,
 };
 use duplicates::DuplicateWindow;
+use enroute_filter::{Event, ValueRef};
 use enroute_matcher::SubscriptionId;
+use local_topics::LocalTopics;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -66,6 +69,7 @@ pub(crate) struct Context {
     pub(crate) confirmed: BTreeMap<BrokerId, Statement>,
     pub(crate) counters: Counters,
     pub(crate) counters_ext: CountersExt,
+    pub(crate) local_topics: LocalTopics,
     pub(crate) delays: Delays,
     /// The outputs of the current input. It is empty between inputs.
     pub(crate) out: Vec<Output>,
@@ -112,6 +116,7 @@ impl Context {
             confirmed: BTreeMap::new(),
             counters: Counters::default(),
             counters_ext: CountersExt::default(),
+            local_topics: LocalTopics::default(),
             delays: Delays::default(),
             out: Vec::new(),
             queues: Queues::default(),
@@ -187,6 +192,18 @@ impl Context {
         let Some((token, room)) = self.reader_memory.count(reader, delivery) else { return Room::Open };
         self.out.push(Output::Token(token));
         room
+    }
+
+    /// Counts an event that this leaf's invitation keeps at its site. The broker's own topics, such as `$SYS`, always stay.
+    pub(crate) fn note_local_event(&mut self, event: &Event) {
+        let topic = event.get("topic").and_then(ValueRef::as_str);
+        if topic.is_some_and(|topic| topic.starts_with('$')) {
+            return;
+        }
+        self.counters_ext.kept_local += 1;
+        if let Some(topic) = topic {
+            self.local_topics.note(topic);
+        }
     }
 
     /// Asks the driver to close a link.

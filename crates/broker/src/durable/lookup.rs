@@ -20,6 +20,7 @@ use crate::journal::{Journal, OnCommit};
 use crate::overlay::interest::Network;
 use crate::overlay::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, ClientId, Home, Refusal, RejectionKind, Reply, RequestId, Time};
+use enroute_types::diagnostics::name_brokers;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -339,9 +340,12 @@ impl Lookups {
         let is_elsewhere = !journal.ledger().subscriptions.contains_key(&name);
         let absent = self.homes.of(&name).next().filter(|_| is_elsewhere && is_not_found);
         let reply = match homes.len() {
-            _ if let Some(home) = absent => Reply::Refused(RejectionKind::HomeUnreachable.refusal(format_args!(
-                "the durable subscription '{name}' is stored at broker {home}, which is unreachable"
-            ))),
+            _ if let Some(home) = absent => {
+                let home = name_brokers(&home.to_string(), |id| Some(&journal.roster_record(id)?.entry.name));
+                Reply::Refused(RejectionKind::HomeUnreachable.refusal(format_args!(
+                    "the durable subscription '{name}' is stored at broker {home}, which is unreachable"
+                )))
+            }
             0 | 1 => Reply::Home(homes.pop()),
             _ => {
                 let brokers = homes.into_iter().map(|home| home.peer_id.to_string()).collect();

@@ -86,7 +86,7 @@ pub(crate) struct RosterEntry {
     pub(crate) name: String,
     /// Whether it is known to have no log. Such a broker usually has a new key at each start.
     pub(crate) is_transient: bool,
-    /// Whether it is a core broker that archives the events of its leaves.
+    /// Whether it archived the events of its leaves when it last was a core broker.
     pub(crate) is_archiving: bool,
     /// Its last goodbye, which may be from an earlier incarnation.
     pub(crate) goodbye: Option<Goodbye>,
@@ -116,6 +116,16 @@ impl RosterEntry {
 
     pub(crate) fn is_leaf(&self) -> bool {
         self.hub != self.id
+    }
+
+    /// Whether it is a core broker with an archive.
+    pub(crate) fn has_archive(&self) -> bool {
+        self.is_archiving && !self.is_leaf()
+    }
+
+    /// Whether it is a hub that has become a leaf, to hand its events over.
+    pub(crate) fn is_former_hub(&self) -> bool {
+        self.is_archiving && self.is_leaf()
     }
 
     /// Whether this is a leaf's first entry, which its hub writes before it knows whether the leaf has a log.

@@ -61,16 +61,16 @@ impl Journal {
         }
     }
 
-    /// The brokers that have had durable subscriptions, and are unreachable but not retired.
+    /// The core brokers that have had durable subscriptions, and are unreachable but not retired.
     pub(crate) fn absent_homes(&self, net: &Network) -> Vec<BrokerId> {
         let homes =
             self.ledger.homes.iter().filter(|(_, seen)| !is_home_retired(**seen, &net.cx)).map(|(home, _)| *home);
-        homes.filter(|home| net.router.topology().route(*home).is_none()).collect()
+        homes.filter(|home| net.router.topology().route(*home).is_none() && !self.has_left_core(*home)).collect()
     }
 
-    /// Whether a broker has had durable subscriptions, and is not retired.
+    /// Whether a core broker has had durable subscriptions, and is not retired.
     pub(crate) fn is_home(&self, broker: BrokerId, cx: &Context) -> bool {
-        self.ledger.homes.get(&broker).is_some_and(|seen| !is_home_retired(*seen, cx))
+        self.ledger.homes.get(&broker).is_some_and(|seen| !is_home_retired(*seen, cx)) && !self.has_left_core(broker)
     }
 
     pub(crate) fn note_home_in_contact(&mut self, home: BrokerId, cx: &mut Context) {

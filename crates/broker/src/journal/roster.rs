@@ -37,6 +37,11 @@ impl RosterRecord {
         is_reachable && (state == RosterState::Connected || !self.entry.is_leaf())
     }
 
+    /// Whether it is retired or a leaf, so that no source keeps events for it as a home.
+    fn has_left_core(&self) -> bool {
+        self.entry.state == RosterState::Retired || self.entry.is_leaf()
+    }
+
     /// The time for which an absent broker is still expected.
     pub(crate) fn expected_for(&self, cx: &Context) -> Duration {
         match self.entry.state {
@@ -54,11 +59,11 @@ impl RosterRecord {
 impl Ledger {
     pub(super) fn apply_roster(&mut self, record: &RosterRecord) {
         let entry = &record.entry;
-        let is_retired = entry.state == RosterState::Retired;
-        if is_retired || entry.final_goodbye().is_some_and(|goodbye| goodbye.durable_subscriptions == 0) {
+        let has_left_core = record.has_left_core();
+        if has_left_core || entry.final_goodbye().is_some_and(|goodbye| goodbye.durable_subscriptions == 0) {
             self.homes.remove(&entry.id);
         }
-        if is_retired {
+        if has_left_core {
             self.remote_homes.remove(&entry.id);
         }
         self.roster.insert(entry.id, record.clone());
@@ -78,6 +83,11 @@ impl Journal {
     /// Whether an operator has retired a broker.
     pub(crate) fn is_retired(&self, broker: BrokerId) -> bool {
         self.roster_record(broker).is_some_and(|record| record.entry.state == RosterState::Retired)
+    }
+
+    /// Whether a broker is retired or a leaf.
+    pub(crate) fn has_left_core(&self, broker: BrokerId) -> bool {
+        self.roster_record(broker).is_some_and(RosterRecord::has_left_core)
     }
 
     /// The brokers that were retired within the time for which an absent leaf is expected.

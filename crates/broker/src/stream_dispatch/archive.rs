@@ -16,7 +16,7 @@ impl Streams {
         }
         self.replays.set_archiving(is_active, base!(self), net);
         self.roster.on_archiving_changed(&mut self.journal, net);
-        let hubs = self.journal.ledger().roster.values().filter(|it| it.entry.is_archiving).map(|it| it.entry.id);
+        let hubs = self.journal.ledger().roster.values().filter(|it| it.entry.has_archive()).map(|it| it.entry.id);
         for hub in hubs.collect::<Vec<_>>() {
             self.update_followed(hub, net);
         }
@@ -29,12 +29,13 @@ impl Streams {
 
     /// Follows a hub if the roster says that it archives.
     pub(crate) fn update_followed(&mut self, hub: BrokerId, net: &mut Network) {
-        let has_archive = self.journal.roster_record(hub).is_some_and(|it| it.entry.is_archiving);
+        let has_archive = self.journal.roster_record(hub).is_some_and(|it| it.entry.has_archive());
         self.set_followed(hub, has_archive && !self.journal.is_retired(hub), net);
     }
 
     pub(crate) fn on_reachability_changed(&mut self, net: &mut Network) {
         self.replays.archive.update_tree(net);
+        self.roster.reports.note_all_changed();
     }
 
     fn set_followed(&mut self, hub: BrokerId, has_archive: bool, net: &mut Network) {

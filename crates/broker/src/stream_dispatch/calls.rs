@@ -198,7 +198,7 @@ impl Streams {
                 self.journal.reply_with_data_fenced(caller.0, caller.1, page, &mut net.cx);
                 Ok(())
             }
-            Command::RetireBroker { broker } => self.retire_broker(caller, &broker, local, net),
+            Command::RetireBroker { broker, force } => self.retire_broker(caller, &broker, force, local, net),
             Command::AwaitSources(starts) => super::recovery::await_sources(caller, starts, local, net),
             Command::WaitUploaded { timeout_ms } => {
                 let timeout = Duration::from_millis(timeout_ms);

@@ -8,15 +8,26 @@ use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::readers::{GivenUp, Supply};
 use crate::streams::roster::{Listing, release_sessions};
-use crate::{BrokerId, ClientId, LinkId, Membership, Position, Refusal, RejectionKind, Reply, RequestId, StatusExt};
+use crate::{
+    BrokerId, ClientId, FleetBroker, LinkId, Membership, Position, Refusal, RejectionKind, Reply, RequestId, StatusExt,
+};
 use enroute_filter::Filter;
-use enroute_types::diagnostics::name_brokers;
 use std::sync::Arc;
 
 impl Streams {
-    pub(super) fn listing<'a>(&'a self, net: &'a Network) -> Listing<'a> {
-        let Streams { roster, readers, sources, journal, .. } = self;
-        Listing { roster, readers, sources, journal, net }
+    pub(crate) fn listing<'a>(&'a self, net: &'a Network) -> Listing<'a> {
+        let Streams { roster, readers, sources, journal, replays, .. } = self;
+        Listing { roster, readers, sources, journal, archive: &replays.archive, net }
+    }
+
+    /// See [`Broker::sites_to_review`](crate::Broker::sites_to_review).
+    pub(crate) fn sites_to_review(&mut self, also: &[BrokerId], net: &Network) -> Vec<(BrokerId, FleetBroker)> {
+        if net.router.is_starting() {
+            return Vec::new();
+        }
+        let mut changed = self.roster.reports.take_changed(&self.journal);
+        changed.extend(also);
+        self.listing(net).spoken_for(changed)
     }
 
     pub(crate) fn is_retired(&self, broker: BrokerId) -> bool {
@@ -28,7 +39,7 @@ impl Streams {
         let listing = self.listing(net);
         let causes = status.problems.iter_mut().map(|problem| &mut problem.cause);
         for text in causes.chain(&mut status.sources_of_losses) {
-            *text = name_brokers(text, |id| Some(listing.name(id)));
+            *text = listing.name_brokers(text);
         }
     }
 
@@ -150,6 +161,7 @@ impl Streams {
         &mut self,
         (client, request): (ClientId, RequestId),
         broker: &str,
+        force: bool,
         local: &Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
@@ -161,6 +173,9 @@ impl Streams {
         } else if self.journal.has_log() && !self.journal.records_lineage() {
             let message = "the log still has the format of an earlier release; upgrade all replicas first";
             return Err(RejectionKind::Unsupported.refusal(message));
+        }
+        if !force {
+            self.listing(net).check_dispensable(id)?;
         }
         let age = self.listing(net).absence(id).unwrap_or_default();
         self.roster.retire(id, age, &mut self.journal, net);
@@ -182,8 +197,14 @@ impl Streams {
             let state = record.entry.state;
             let is_leaf = record.entry.is_leaf();
             let incarnation = record.entry.incarnation;
+            let has_become_leaf = is_leaf && before.as_ref().is_none_or(|it| !it.is_leaf());
             let has_restarted = before.as_ref().is_some_and(|it| it.incarnation < incarnation);
             let before = before.map(|it| it.state);
+            if has_become_leaf {
+                // It may have been a hub.
+                self.update_followed(broker, net);
+                self.durables.forget_home(broker);
+            }
             self.watch_declared_run(broker, net);
             self.readers.end_at_goodbye(broker, &self.journal, &net.cx);
             if is_leaf && has_restarted {

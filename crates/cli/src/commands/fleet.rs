@@ -1,5 +1,7 @@
-//! `enroute fleet`: the roster of a network's brokers.
+//! `enroute fleet`: the roster of a network's brokers, and the operation of its sites and hubs.
 
+mod apply;
+mod hand_over;
 mod waiting;
 
 use crate::clock::unix_seconds;
@@ -8,7 +10,9 @@ use crate::failure::{Context, Failure};
 use crate::output::{Output, tell};
 use crate::table::{Table, count, counted, span};
 use clap::Subcommand;
-use enroute_client::{Client, FleetBroker, FleetInvitation, Presence};
+use enroute_client::{Client, ClientError, FleetBroker, FleetInvitation, Presence, SiteReport};
+use enroute_types::RejectionKind;
+use enroute_types::diagnostics::name_brokers;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -17,7 +21,7 @@ pub(crate) enum FleetCommand {
     #[cfg(feature = "gateway")]
     #[command(flatten)]
     Provision(super::provision::ProvisionCommand),
-    /// List all brokers: whether each is online, and a site's invitation, last refusal and backlog
+    /// List all brokers: whether each is online, and a site's health, last event, backlog, version and invitation
     List {
         /// Print one JSON object
         #[arg(long)]
@@ -25,11 +29,20 @@ pub(crate) enum FleetCommand {
         #[command(flatten)]
         broker: BrokerOption,
     },
+    /// Hand the output of `fleet update` or `network renew` to the fleet. An absent site gets its part on its return
+    Apply(apply::Options),
+    /// List the durable events that wait for an absent site
+    Waiting(waiting::Options),
+    /// Upload the durable events of a stopped hub to the other hubs, so that it can be retired without a loss
+    HandOver(hand_over::Options),
     /// Declare that an absent broker will not return. Frees its sessions and names, and reports the commands for it
     Retire {
         /// The name, broker id or peer id of the absent broker
         #[arg(value_name = "NAME")]
         absent: String,
+        /// Also retire a hub that has not been handed over. Its durable events and stored subscriptions are then lost
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         broker: BrokerOption,
     },
@@ -40,7 +53,12 @@ pub(crate) fn run(command: &FleetCommand) -> Result<(), Failure> {
         #[cfg(feature = "gateway")]
         FleetCommand::Provision(command) => super::provision::run(command),
         FleetCommand::List { json, broker } => broker.with_client(async |client| list(client, *json).await),
-        FleetCommand::Retire { absent, broker } => broker.with_client(async |client| retire(client, absent).await),
+        FleetCommand::Apply(options) => apply::run(options),
+        FleetCommand::Waiting(options) => waiting::run(options),
+        FleetCommand::HandOver(options) => hand_over::run(options),
+        FleetCommand::Retire { absent, force, broker } => {
+            broker.with_client(async |client| retire(client, absent, *force).await)
+        }
     }
 }
 
@@ -89,34 +107,45 @@ fn notes(broker: &FleetBroker, now: u64) -> String {
         broker.is_drained.then(|| "drained".to_owned()),
         subscriptions.map(|count| counted(count, "durable subscription", "durable subscriptions")),
         renewal.map(|until| format!("has a renewal waiting that expires {}", relative(until, now))),
+        broker.has_pending_hubs.then(|| "new hubs pending".to_owned()),
     ];
     notes.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-/// The table of all brokers. An open network has no columns for invitations.
+/// A site's health, with its problems.
+fn health(SiteReport { health, problems, .. }: &SiteReport) -> Option<String> {
+    health
+        .as_ref()
+        .map(|health| if problems.is_empty() { health.clone() } else { format!("{health}: {}", problems.join(", ")) })
+}
+
+/// The table of all brokers. It has the columns for reports, archives and invitations only if the network has those.
 fn table(brokers: &[FleetBroker], now: u64) -> Table {
-    let (label, has_standing) = (labels(brokers), brokers.iter().any(|it| it.standing.is_some()));
-    let admission: &[&str] = if has_standing { &["standing", "expires", "rights"] } else { &[] };
-    let mut table =
-        Table::new(&[&["name", "id", "hub", "state", "absent", "backlog"], admission, &["peer id", "notes"]].concat());
+    type Cell<'a> = &'a dyn Fn(&FleetBroker) -> Option<String>;
+    let label = labels(brokers);
+    let has_reports = brokers.iter().any(|it| it.report.version.is_some());
+    let has_events = has_reports || brokers.iter().any(|it| it.last_event_seconds.is_some());
+    let has_standing = brokers.iter().any(|it| it.standing.is_some());
+    let columns: [(&str, bool, Cell<'_>); 14] = [
+        ("name", true, &|it| Some(it.name.clone())),
+        ("id", true, &|it| Some(it.id.clone())),
+        ("hub", true, &|it| it.hub.as_ref().map(&label)),
+        ("state", true, &|it| Some(it.state.to_string())),
+        ("absent", true, &|it| it.absent_seconds.map(span)),
+        ("backlog", true, &|it| it.backlog.map(count)),
+        ("last event", has_events, &|it| it.last_event_seconds.map(|seconds| span(seconds) + " ago")),
+        ("health", has_reports, &|it| health(&it.report)),
+        ("version", has_reports, &|it| it.report.version.clone()),
+        ("standing", has_standing, &|it| it.standing.map(|standing| standing.to_string())),
+        ("expires", has_standing, &|it| it.invitation.as_ref().map(|terms| relative(terms.expires_at, now))),
+        ("rights", has_standing, &|it| it.invitation.as_ref().map(rights)),
+        ("peer id", true, &|it| it.peer_id.clone()),
+        ("notes", true, &|it| Some(notes(it, now))),
+    ];
+    let shown = || columns.iter().filter(|(_, is_shown, _)| *is_shown);
+    let mut table = Table::new(&Vec::from_iter(shown().map(|(heading, ..)| *heading)));
     for broker in brokers {
-        let invitation = broker.invitation.as_ref();
-        let presence = [
-            Some(broker.name.clone()),
-            Some(broker.id.clone()),
-            broker.hub.as_ref().map(&label),
-            Some(broker.state.to_string()),
-            broker.absent_seconds.map(span),
-            broker.backlog.map(count),
-        ];
-        let admission = [
-            broker.standing.map(|it| it.to_string()),
-            invitation.map(|it| relative(it.expires_at, now)),
-            invitation.map(rights),
-        ];
-        let cells = presence.into_iter().chain(admission.into_iter().filter(|_| has_standing));
-        let cells = cells.chain([broker.peer_id.clone(), Some(notes(broker, now))]);
-        table.row(cells.map(|cell| cell.unwrap_or_else(|| "-".into())));
+        table.row(shown().map(|(.., cell)| cell(broker).unwrap_or_else(|| "-".into())));
     }
     table
 }
@@ -137,14 +166,28 @@ fn refusals(brokers: &[FleetBroker], now: u64) -> Table {
     table
 }
 
-async fn retire(client: &Client, broker: &str) -> Result<(), Failure> {
-    let retired = client.retire_broker(broker).await.context(format!("cannot retire '{broker}'"))?;
+async fn retire(client: &Client, broker: &str, force: bool) -> Result<(), Failure> {
+    let result = if force { client.force_retire_broker(broker).await } else { client.retire_broker(broker).await };
+    let retired = result.map_err(|error| {
+        let failure = Failure::new(format!("cannot retire '{broker}'")).because(&error);
+        match error {
+            ClientError::Refused(refusal)
+                if refusal.rejection().is_some_and(|it| it.kind == RejectionKind::WouldDiscard) =>
+            {
+                failure.hint("--force retires it anyway, which is right if its disk is lost")
+            }
+            _ => failure,
+        }
+    })?;
+    let is_site = retired.invitation.as_ref().is_some_and(|it| it.subscribe.is_some() || it.team.is_some())
+        || retired.hub.is_some() && retired.invitation.is_none();
     let outcome = match retired.is_drained {
+        _ if force && retired.hub.is_none() => "the events and subscriptions that only it had are lost",
         true => "it was drained, so subscribers get no gap",
         false => "its last events may not have arrived, so the subscribers that could receive them get a gap",
     };
-    tell(format_args!("retired broker {}; {outcome}", retired.id));
-    if retired.hub.is_some() {
+    tell(format_args!("retired broker {}; {outcome}", name_brokers(&retired.id, |_| Some(&retired.name))));
+    if is_site {
         tell(waiting::report(client, &retired).await);
     }
     Ok(())

@@ -81,13 +81,13 @@ impl Options {
     }
 
     fn incomplete(&self) -> Failure {
-        if self.table.is_none() {
+        let Some(table) = &self.table else {
             return Failure::new("the result is incomplete: the table has missed events or evicted rows");
-        }
-        Failure::new("the result is incomplete: the table has missed events, evicted rows, or been restored").hint(
-            "a stored table remembers a loss, such as a restore from a backup: publish the missing rows again, set its \
-             `accept_losses_until` to the current time, and restart its broker",
-        )
+        };
+        Failure::new("the result is incomplete: the table has missed events, evicted rows, or been restored").hint(format!(
+            "a stored table remembers a loss, such as a restore from a backup: publish the missing rows again, and run \
+             `enroute accept-losses {table}`"
+        ))
     }
 
     fn query(&self) -> Result<Query, Failure> {

@@ -3,7 +3,7 @@
 pub(crate) mod invite;
 mod names;
 pub(super) mod records;
-mod renew;
+pub(super) mod renew;
 
 use crate::clock::{since_epoch, unix_seconds};
 use crate::connection::BrokerOption;
@@ -131,7 +131,7 @@ pub(crate) fn run(command: NetworkCommand) -> Result<(), Failure> {
 }
 
 /// Invitations and revocations are ordered by whole seconds.
-fn await_next_second() {
+pub(super) fn await_next_second() {
     std::thread::sleep(Duration::from_millis(1_001 - u64::from(since_epoch().subsec_millis()))); // sleep: see above
 }
 

@@ -18,8 +18,11 @@ use enroute_types::software::Software;
 use flate2::Compression;
 use flate2::bufread::{DeflateDecoder, DeflateEncoder};
 use futures::FutureExt;
+use futures::future::OptionFuture;
+use parking_lot::Mutex;
 use serde::de::{Error, IntoDeserializer};
 use serde::{Deserialize, Deserializer};
+use std::convert::Infallible;
 use std::io::{self, Read};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, UNIX_EPOCH};
@@ -156,6 +159,23 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         drop(table);
         close_session(&client).await;
         result
+    })
+}
+
+#[derive(Args)]
+pub(crate) struct AcceptOptions {
+    /// The name of the stored table
+    #[arg(value_name = "TABLE", value_parser = values::name)]
+    table: String,
+    #[command(flatten)]
+    broker: BrokerOption,
+}
+
+pub(crate) fn accept_losses(AcceptOptions { table, broker }: &AcceptOptions) -> Result<(), Failure> {
+    broker.with_client(async |client| {
+        client.accept_losses(table).await.context(format!("cannot accept the losses of the table '{table}'"))?;
+        tell(format_args!("the table '{table}' no longer reports its losses so far"));
+        Ok(())
     })
 }
 
@@ -319,32 +339,73 @@ impl Config {
             tracing::warn!("the stored table '{name}' is no longer configured, and its backlog grows: {remedy}");
         }
         for table in &self.table {
-            let name = table.name.clone();
-            let options = table.options().map_err(Failure::new)?;
-            let starting = starting.clone();
-            let software =
-                Software::client(concat!("enroute ", env!("CARGO_PKG_VERSION")), &format!("table {name}")).to_string();
-            // The broker's policy for slow subscribers may disconnect a table during a burst.
-            let session = enroute_node::Options { software, reconnect: true, ..Default::default() };
-            let client = node.client_with(session).await.context("cannot connect a table to the broker")?;
-            let joining = self.joins_network.then(|| Arc::downgrade(node));
-            let storage = table.storage(joined(joining, client.clone(), name.clone()), self.reads_retained);
-            let node = Arc::downgrade(node);
-            tasks.spawn(async move {
-                let table = serve(&client, &name, options, storage).await;
-                if let (Ok(table), Some(node)) = (&table, node.upgrade()) {
-                    node.report_table_problems(table.problem_source());
-                    node.report_table_evictions(table.eviction_source());
-                }
-                drop(starting);
-                match table {
-                    Ok(table) => Failure::new(format!("the table '{name}' has stopped")).because(&table.ended().await),
-                    Err(failure) => failure,
-                }
-            });
+            let configured = ConfiguredTable {
+                section: table.clone(),
+                node: Arc::downgrade(node),
+                joins_network: self.joins_network,
+                reads_retained: self.reads_retained,
+            };
+            tasks.spawn(configured.run(starting.clone()).map(|Err(failure)| failure));
         }
         drop(starting);
         let _ = tokio::time::timeout(START_TIMEOUT, all_started.recv()).await;
         Ok(tasks)
+    }
+}
+
+/// A table that a broker serves.
+struct ConfiguredTable {
+    section: TableSection,
+    node: Weak<Node>,
+    joins_network: bool,
+    reads_retained: bool,
+}
+
+impl ConfiguredTable {
+    /// Serves the table until it fails. `starting` is dropped when it has started.
+    async fn run(self, starting: mpsc::Sender<()>) -> Result<Infallible, Failure> {
+        let name = &self.section.name;
+        let (mut client, mut table) = self.open(false).await?;
+        let problems = Arc::new(Mutex::new(table.problem_source()));
+        let current = Arc::clone(&problems);
+        self.node()?.report_table_problems(Box::new(move || current.lock()()));
+        let mut requests = self.section.store.then_some(self.node()?).map(|node| node.requests_to_accept_losses(name));
+        drop(starting);
+        loop {
+            let request = tokio::select! {
+                error = table.ended() => return Err(Failure::new(format!("the table '{name}' has stopped")).because(&error)),
+                Some(Some(request)) = OptionFuture::from(requests.as_mut().map(mpsc::Receiver::recv)) => request,
+            };
+            // The counts of losses never fall while a table runs, so it starts again from its stored rows.
+            drop(table);
+            client.close().await;
+            (client, table) = self.open(true).await?;
+            *problems.lock() = table.problem_source();
+            if table.saved().await {
+                // The operator may have stopped waiting.
+                let _ = request.send(());
+            }
+        }
+    }
+
+    fn node(&self) -> Result<Arc<Node>, Failure> {
+        self.node.upgrade().ok_or_else(|| Failure::new("the broker has stopped"))
+    }
+
+    async fn open(&self, accepts_losses: bool) -> Result<(Client, ServedTable), Failure> {
+        let name = &self.section.name;
+        let software =
+            Software::client(concat!("enroute ", env!("CARGO_PKG_VERSION")), &format!("table {name}")).to_string();
+        // The broker's policy for slow subscribers may disconnect a table during a burst.
+        let session = enroute_node::Options { software, reconnect: true, ..Default::default() };
+        let client = self.node()?.client_with(session).await.context("cannot connect a table to the broker")?;
+        let joining = self.joins_network.then(|| self.node.clone());
+        let mut storage = self.section.storage(joined(joining, client.clone(), name.clone()), self.reads_retained);
+        if let Some(storage) = storage.as_mut().filter(|_| accepts_losses) {
+            storage.accepted_until = Some(Duration::from_millis(u64::MAX));
+        }
+        let table = serve(&client, name, self.section.options().map_err(Failure::new)?, storage).await?;
+        self.node()?.report_table_evictions(table.eviction_source());
+        Ok((client, table))
     }
 }

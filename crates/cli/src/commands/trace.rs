@@ -6,7 +6,7 @@ use crate::event_text::{EventOptions, read_message, warn_of_timestamp_arithmetic
 use crate::failure::Failure;
 use crate::input::json_argument;
 use crate::output::Output;
-use crate::table::{Table, count, counted, printable};
+use crate::table::{Table, count, counted, printable, span};
 use clap::Args;
 use enroute_client::conversion::topics::{NO_LEVELS, lacks_levels};
 use enroute_client::{BrokerTrace, Client, NodeStatus, Refusal, StatusReport, SubscriptionTrace, Trace, Verdict};
@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A trace can list thousands of filters, and those with the same mistake would bury the tables under hints.
 const MAX_HINTS: usize = 20;
+/// The most absent sites that the summary names.
+const MAX_ABSENT: usize = 10;
 /// The most filters that are checked for hints.
 const MAX_CHECKED_FILTERS: usize = 1_000;
 
@@ -180,6 +182,16 @@ fn summary(trace: &Trace, denial: Option<&Refusal>) -> String {
     }
     for (what, names) in [("durable subscription", &trace.durable), ("group", &trace.groups)] {
         text.extend(names.iter().map(|name| format!("\nthe {what} {} would get it", printable(name))));
+    }
+    for site in trace.absent.iter().take(MAX_ABSENT) {
+        text += &format!(
+            "\n{} is absent for {}; a durable event waits for it if it has a stored subscription",
+            printable(if site.name.is_empty() { &site.id } else { &site.name }),
+            span(site.absent_seconds)
+        );
+    }
+    if let more @ 1.. = trace.absent.len().saturating_sub(MAX_ABSENT) {
+        text += &format!("\nthe same holds for {} (--json lists all)", counted(more as u64, "more site", "more sites"));
     }
     if !trace.complete {
         text += &format!("\n{}", incompleteness(denial));

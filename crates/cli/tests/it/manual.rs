@@ -120,18 +120,9 @@ mod transcripts {
     #[cfg(target_os = "linux")]
     #[test]
     fn the_fleet_guide_works_from_top_to_bottom() {
-        if !has_mqtt_clients() {
-            return;
+        if has_mqtt_clients() {
+            follow("operations/fleet.md");
         }
-        let mut guide = page("operations/fleet.md");
-        let mut probe = std::process::Command::new("unshare");
-        probe.args(["-rm", "mount", "--bind", "/dev/null", "/etc/hosts"]);
-        if !probe.output().is_ok_and(|output| output.status.success()) {
-            println!("no permission for a mount namespace, so the sites get addresses instead of the host name");
-            let script = "exec \"$@\" --leaf 127.0.0.1:7441 127.0.0.2:7441 127.0.0.3:7441\n";
-            guide = guide.replace(blocks(&guide, "sh")[0], script);
-        }
-        transcript::follow(&guide, env!("CARGO_BIN_EXE_enroute").as_ref());
     }
 }
 

@@ -1,5 +1,7 @@
 //! The commands that write the files of a fleet, and the brokers that run those files.
 
+mod operation;
+
 use crate::support::{Broker, DEADLINE, Finished, Running, TempDir, enroute, until};
 use enroute_testkit::mqtt::{Client, Connect, Kind, Message};
 use enroute_testkit::reserve_port;
@@ -269,7 +271,7 @@ fn a_fleet_with_regions_starts_without_its_first_hub() {
 fn regions_decide_the_peers_of_a_hub_and_the_hubs_of_a_site() {
     let office = Office::with_hubs("--host hubs --region us.east=a:1,b:1 --region EU=c:1, --region eu=D:1");
     let notes = office.run("fleet add-hub e:1 --region Eu").succeeds().stderr;
-    assert!(notes.contains("the region 'eu' dial only c:1, d:1."), "{notes}");
+    assert!(notes.contains("--balance") && !notes.contains("warning"), "{notes}");
     let notes = office.run("fleet add-hub f:1 --region ue").succeeds().stderr;
     assert!(notes.contains("only hub of the region 'ue'") && notes.contains("eu, ue, us.east"), "{notes}");
     for (hub, region, peers) in
@@ -397,7 +399,7 @@ fn a_fleet_of_release_0_1_4_gets_a_new_operator_and_a_new_hub() {
 
     let add = format!("fleet add-hub 127.0.0.1:{}", reserve_port().unwrap());
     let notes = office.run(&add).succeeds().stderr;
-    assert!(notes.contains("existing sites dial only") && notes.contains("every revocation"), "{notes}");
+    assert!(notes.contains("to move existing sites") && notes.contains("every revocation"), "{notes}");
     assert!(office.run(&add).stderr.contains("two hubs"));
     assert_eq!(office.read("hubs/hub-2/data/revocations"), office.read("enroute-network/revocations"));
     let second = office.start("hubs/hub-2");

@@ -106,7 +106,13 @@ fn a_debezium_stream_gives_its_source_table_on_the_second_day() {
     }
     let accepting = format!("{CUSTOMERS}accept_losses_until = {}", enroute_filter::Timestamp::now());
     assert_eq!(snapshot(&start(&scratch, "backup", &accepting)), source.rows);
-    start(&scratch, "second", &accepting).run(&SNAPSHOT, "").fails("accept_losses_until");
+    let broker = start(&scratch, "second", &accepting);
+    let stored = rows(&broker.run(&SNAPSHOT, "").fails("enroute accept-losses t").stdout);
+    broker.run(&["accept-losses", "other"], "").fails("no broker stores a table named 'other'");
+    broker.run(&["accept-losses", "t"], "").succeeds();
+    assert_eq!(snapshot(&broker), stored);
+    broker.running.kill();
+    assert_eq!(snapshot(&start(&scratch, "second", CUSTOMERS)), stored);
 }
 
 #[test]

@@ -116,7 +116,7 @@ pub(crate) enum Waiter {
 impl Waiter {
     /// Whether its command changes nothing and can take long, so that a close does not wait for the reply.
     pub(super) fn is_dispensable(&self) -> bool {
-        matches!(self, Waiter::Command { command, .. } if matches!(**command, Command::WaitUploaded { .. } | Command::Sync { .. }))
+        matches!(self, Waiter::Command { command, .. } if matches!(**command, Command::WaitUploaded { .. } | Command::Sync { .. } | Command::SiteStatus { .. }))
     }
 
     /// Fails the request. Its sender may have stopped waiting.

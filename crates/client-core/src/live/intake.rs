@@ -112,6 +112,11 @@ impl Intake {
         }
     }
 
+    /// Whether the table is stored, and has saved the state with which it has started.
+    pub(super) fn has_saved(&self) -> bool {
+        matches!(&self.feed, Feed::Stored(feed) if feed.has_saved)
+    }
+
     /// Waits until [`Intake::update`] has something to do, and fails when the events have ended. Cancel safe.
     pub(super) async fn changed(&mut self) -> Result<(), ClientError> {
         if let Some(charge) = &mut self.charge {

@@ -30,6 +30,7 @@ const LAST_ANNOUNCEMENT_DELAY: Duration = Duration::from_secs(8);
 #[must_use = "dropping it stops the table"]
 pub struct ServedTable {
     state: watch::Receiver<(TableStats, Option<ClientError>)>,
+    has_saved: watch::Receiver<bool>,
     refusals: Arc<Refusals>,
     evictions: Arc<Evictions>,
     unconfirmed_change: Option<Problem>,
@@ -85,6 +86,7 @@ fn start(
         // Either may wait for an unreachable broker, and local events must not be missed meanwhile.
         let (intake, channel) = futures::future::try_join(intake, channel).await?;
         let (sender, state) = watch::channel((TableStats::default(), None));
+        let (saves, has_saved) = watch::channel(false);
         let (logged, announcement) = (Counters::default(), Some((Instant::now(), FIRST_ANNOUNCEMENT_DELAY)));
         let refusals = Arc::<Refusals>::default();
         let evictions = Arc::<Evictions>::default();
@@ -106,13 +108,16 @@ fn start(
                     *stats = task.intake.table.stats();
                     false
                 });
+                if task.intake.has_saved() && !*saves.borrow() {
+                    saves.send_replace(true);
+                }
                 if let Err(error) = task.wait().await {
                     return sender.send_modify(|(_, ended)| *ended = Some(error));
                 }
             }
         };
         let task = tokio::spawn(run.in_current_span()).abort_handle();
-        Ok(ServedTable { state, refusals, evictions, unconfirmed_change, task })
+        Ok(ServedTable { state, has_saved, refusals, evictions, unconfirmed_change, task })
     })
 }
 
@@ -136,6 +141,12 @@ impl ServedTable {
     pub fn eviction_source(&self) -> Box<dyn Fn() -> u64 + Send + Sync> {
         let evictions = Arc::clone(&self.evictions);
         Box::new(move || evictions.total())
+    }
+
+    /// Waits until a stored table has saved the state with which it has started. Returns false if it stops first.
+    #[doc(hidden)]
+    pub async fn saved(&self) -> bool {
+        self.has_saved.clone().wait_for(|has_saved| *has_saved).await.is_ok()
     }
 
     /// Waits until the table has stopped, because the session has ended or access rules no longer permit it.

@@ -132,6 +132,8 @@ pub(super) struct StoredFeed {
     recovery: Option<Recovery>,
     lag: Option<Lag>,
     is_full: bool,
+    /// Whether a save has ended since the start.
+    pub(super) has_saved: bool,
     /// Set if the table runs with its stored definition instead of the configured one.
     pub(super) unconfirmed_change: Option<Problem>,
 }
@@ -199,6 +201,7 @@ impl StoredFeed {
             recovery: None,
             lag: None,
             is_full: false,
+            has_saved: false,
             unconfirmed_change,
         };
         Ok((feed, is_new))
@@ -314,6 +317,7 @@ impl StoredFeed {
 
     fn on_saved(&mut self, Saved { info, is_full, consumer }: Saved, table: &mut Table) {
         (self.saving, self.gaps) = (None, info.gaps);
+        self.has_saved = true;
         self.consumer = consumer.or(self.consumer.take());
         self.update_delays(&info);
         self.update_lag(&info);

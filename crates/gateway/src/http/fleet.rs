@@ -28,12 +28,31 @@ pub(super) async fn retire(
     caller: Caller,
     parameters: Parameters,
 ) -> Result<Response, Problem> {
-    parameters.only(&[])?;
+    parameters.only(&["force"])?;
     let Path(broker) = broker.map_err(|error| Problem::bad("name", error.body_text()))?;
     if caller.is_restricted() {
         return Err(restricted("retire"));
     }
-    Ok(json(&app.administrator(&caller).await?.retire_broker(&broker).await?))
+    let client = app.administrator(&caller).await?;
+    Ok(json(&match parameters.flag("force")? {
+        true => client.force_retire_broker(&broker).await?,
+        false => client.retire_broker(&broker).await?,
+    }))
+}
+
+/// `GET /v1/fleet/{broker}/status`: the status of a site that is connected to this hub.
+pub(super) async fn status(
+    State(app): State<App>,
+    site: Result<Path<String>, PathRejection>,
+    caller: Caller,
+    parameters: Parameters,
+) -> Result<Response, Problem> {
+    parameters.only(&[])?;
+    let Path(site) = site.map_err(|error| Problem::bad("name", error.body_text()))?;
+    if caller.is_restricted() {
+        return Err(restricted("ask"));
+    }
+    Ok(json(&app.administrator(&caller).await?.site_status(&site).await?))
 }
 
 fn restricted(action: &str) -> Problem {

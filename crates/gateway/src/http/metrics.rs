@@ -48,6 +48,7 @@ const HELP: &[(&str, &str)] = &[
     ("given_up", "Events that became dead letters."),
     ("healthy", "1 if the broker is healthy, 0 if it is degraded."),
     ("idempotency_keys_evicted", "Idempotency keys that were forgotten early for lack of room."),
+    ("kept_local", "Events that this leaf did not send upstream because its invitation does not permit them."),
     ("links", "Links to other core brokers."),
     ("log_gaps", "Ranges of this broker's log lost through damage or a restore."),
     ("lost_hop_limit", "Events lost at the hop limit, counted once per destination."),

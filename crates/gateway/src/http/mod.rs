@@ -79,6 +79,7 @@ fn routes() -> Routes {
         ("/v1/devices", get(health::devices)),
         ("/v1/fleet", get(fleet::list)),
         ("/v1/fleet/{broker}/retire", post(fleet::retire)),
+        ("/v1/fleet/{broker}/status", get(fleet::status)),
         ("/mqtt", get(mqtt::upgrade)),
         ("/status", get(health::status)),
         ("/metrics", get(metrics::metrics)),

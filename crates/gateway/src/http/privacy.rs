@@ -32,6 +32,7 @@ pub(super) fn redact_status(report: &mut StatusReport, caller: &Caller) {
 
     if let Some(extension) = &mut report.extension {
         extension.fleet.brokers.clear();
+        extension.local_topics.clear();
         extension.most_expensive = None;
         extension.durable.retain(|subscription| caller.owns_durable(&subscription.name));
     }
@@ -69,6 +70,7 @@ pub(super) fn redact_trace(trace: &mut Trace, may_publish: bool, report: &Status
     });
     trace.durable.retain(|name| caller.owns_durable(name));
     trace.groups.clear();
+    trace.absent.clear();
     // The caller could otherwise test any guess about the filters of a site. A hub wants what its sites want.
     if !may_publish {
         trace.brokers.clear();

@@ -21,7 +21,7 @@ use crate::node::StopReason;
 use crate::storage::file_writer::FileWriter;
 use crate::storage::replication::ReplicatedFiles;
 use crate::tasks::Tasks;
-use crate::{Node, NodeError, event_loop, neighbours, revocation_client};
+use crate::{Node, NodeError, event_loop, fleet_client, neighbours, revocation_client};
 use enroute_transport::FailedPeers;
 use libp2p::Swarm;
 use libp2p::core::transport::ListenerId;
@@ -146,6 +146,9 @@ impl Services {
         if admission.network().is_some() {
             tasks.spawn_until_stopped(revocation_client::follow(self.clients.clone(), file_writer));
             tasks.spawn_until_stopped(expiry::watch(local.clone(), admission.clone(), problems.clone(), core.clone()));
+            if local.is_leaf() {
+                tasks.spawn_until_stopped(self.handles.steering.clone().run());
+            }
         }
     }
 
@@ -156,6 +159,9 @@ impl Services {
         if admission.network().is_some() && !local.config.listen.is_empty() {
             tasks.spawn_until_stopped(roster::follow(core.clone(), admission.clone(), renewals.clone()));
             tasks.spawn_until_stopped(renewals.clone().follow());
+        }
+        if local.controls_sites() {
+            tasks.spawn_until_stopped(fleet_client::follow(self.clients.clone(), renewals.clone()));
         }
         if neighbours::link_limits(local).is_some() {
             let watch = neighbours::watch(core.clone(), swarm.clone(), tasks.dials_ended.clone(), file_writer);

@@ -4,10 +4,13 @@ use crate::endpoints::client::ClientEntry;
 use crate::endpoints::link::Link;
 use crate::security::admission::BoundUpdate;
 use enroute_broker::mesh::Member;
-use enroute_broker::{Input, Interested, Membership, StoredMemory};
+use enroute_broker::{Input, Interested, Membership, SitePlace, StoredMemory};
 use enroute_client_core::NodeStatus;
 use enroute_filter::{Event, Filter};
-use enroute_types::{BrokerId, ClientId, Command, EventFrame, LinkId, Message, Purpose, RequestId, StatusExt, Trace};
+use enroute_types::{
+    BrokerId, ClientId, Command, EventFrame, FleetBroker, LinkId, Message, Purpose, Refusal, RequestId, StatusExt,
+    Trace,
+};
 use libp2p::PeerId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,6 +96,19 @@ pub(crate) enum ControlInput {
     Interested {
         event: Event,
         answer: oneshot::Sender<Interested>,
+    },
+    /// See [`Broker::sites_to_review`](enroute_broker::Broker::sites_to_review).
+    SitesToReview {
+        also: Vec<BrokerId>,
+        answer: oneshot::Sender<Vec<(BrokerId, FleetBroker)>>,
+    },
+    LocateSite {
+        site: Arc<str>,
+        answer: oneshot::Sender<Result<SitePlace, Refusal>>,
+    },
+    HasBeenHub {
+        broker: BrokerId,
+        answer: oneshot::Sender<bool>,
     },
     /// Reports whether any subscription overlaps the filter, for as long as the channel has a receiver.
     Watch {

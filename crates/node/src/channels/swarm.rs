@@ -17,6 +17,8 @@ pub(crate) enum SwarmCommand {
     Connect(Multiaddr),
     /// A reload has replaced the configured peers.
     SetPeers(Vec<ConfiguredPeer>),
+    /// Replaces the addresses that a leaf dials. With a reason, it also ends the present link.
+    SetUplinks { addresses: Vec<Multiaddr>, reason: Option<&'static str> },
     /// A link is up. `target` is present if this broker dialled. Otherwise the dialler may have said that it needs the link.
     LinkUp { peer: PeerId, target: Option<DialTarget>, is_demanded: bool },
     /// A link is down.

@@ -52,7 +52,7 @@ pub(crate) async fn answer(
 
 /// Serializes the status in at most `limit` bytes. Its long lists are halved until it fits, and `left_out` counts the
 /// removed entries.
-fn status_json(mut report: StatusReport, limit: usize) -> String {
+pub(crate) fn status_json(mut report: StatusReport, limit: usize) -> String {
     loop {
         let json = serialize_with_pauses(&report).unwrap_or_else(|error| format!("{{\"error\":\"{error}\"}}"));
         if json.len() <= limit {

@@ -2,8 +2,9 @@
 
 mod authorizer;
 mod devices;
-mod diagnostics;
+pub(crate) mod diagnostics;
 mod in_process;
+mod operations;
 mod requests;
 
 use crate::channels::event_loop::{ControlInput, CoreHandle, Traffic};
@@ -21,6 +22,7 @@ use crate::queues::outbox::{Budget, Outbox, Reporters, WriteBatch};
 use crate::security::access::{Access, Principal, Rights};
 use crate::security::admission::Admission;
 use crate::security::refusals::Refusals;
+use crate::sites::Sites;
 use crate::status::StatusReporter;
 use crate::status::health::HealthTracker;
 use crate::tasks::Tasks;
@@ -63,6 +65,7 @@ pub(crate) struct ClientContext {
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) health: Arc<HealthTracker>,
     pub(crate) status: Arc<StatusReporter>,
+    pub(crate) sites: Arc<Sites>,
     pub(crate) long_filters: Arc<LongFilters>,
     pub(crate) max_clients: usize,
     /// The number of admitted clients.

@@ -2,7 +2,7 @@
 
 use crate::channels::event_loop::{ClientRequest, Traffic};
 use crate::clients::authorizer::{Authorized, ClientAuthorizer};
-use crate::clients::{ClientContext, diagnostics};
+use crate::clients::{ClientContext, diagnostics, operations};
 use crate::endpoints::client::ClientEntry;
 use crate::frames::{FramedReader, ReadError};
 use crate::queues::batches::new_batch;
@@ -343,6 +343,13 @@ impl<'a> RequestReader<'a> {
                     let status = self.context.status.clone();
                     let entry = self.entry.clone();
                     self.context.tasks.spawn(super::devices::answer(status, entry, request, command, permit));
+                }
+                return Ok(None);
+            }
+            Command::SiteStatus { .. } | Command::ApplyOrders(_) | Command::AcceptLosses { .. } => {
+                if self.authorizer.command(request, command.clone()).is_some() {
+                    let answer = operations::answer(self.context.clone(), self.entry.clone(), request, command);
+                    self.context.tasks.spawn_until_stopped(answer);
                 }
                 return Ok(None);
             }

@@ -70,6 +70,10 @@ pub struct Settings {
     pub client_ids: ClientIds,
     /// Whether a core broker keeps a copy of the durable events of all leaves in its log. Default: false.
     pub archive: bool,
+    /// Whether a hub of a closed network publishes the states of its sites, and passes signed orders on to them. Both are
+    /// retained messages below `$fleet/`. Default: false.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub site_reports: bool,
     /// A PEM file with the certificates to trust for `wss://` addresses. Default: the system's certificates.
     pub ca_file: Option<PathBuf>,
     /// The most topics with a retained MQTT message or a tombstone. Default: 1,000,000.
@@ -157,6 +161,7 @@ impl Default for Settings {
             retained: RetainedMessages::All,
             client_ids: ClientIds::Network,
             archive: false,
+            site_reports: false,
             ca_file: None,
             max_retained_messages: RetainedConfig::default().max_messages,
             max_retained_size: RetainedConfig::default().max_bytes,
@@ -201,6 +206,7 @@ const NAMES: &[&str] = &[
     "retained",
     "client_ids",
     "archive",
+    "site_reports",
     "ca_file",
     "max_retained_messages",
     "max_retained_size",

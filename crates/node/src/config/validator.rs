@@ -40,6 +40,7 @@ const COMBINATIONS: &[Rule] = &[
     |it| it.settings.check_site(it.config),
     |it| it.settings.check_links(it.config),
     archive,
+    site_reports,
     unattended,
 ];
 
@@ -128,6 +129,13 @@ fn keep_unwanted_local(it: &Validator<'_>) -> Result<(), NodeError> {
 fn archive(it: &Validator<'_>) -> Result<(), NodeError> {
     if it.settings.archive && (!it.config.leaf.is_empty() || it.config.data_dir.is_none()) {
         return refuse("archive applies only to a core broker with a log: set `data_dir` and no `leaf`, or remove it");
+    }
+    Ok(())
+}
+
+fn site_reports(it: &Validator<'_>) -> Result<(), NodeError> {
+    if it.settings.site_reports && !it.config.leaf.is_empty() {
+        return refuse("site_reports applies only to a hub: a site reports without it, so remove it");
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use enroute_broker::Neighbour;
 use enroute_client_core::{LinkCompression, LinkQueueStatus, LinkReason};
 use enroute_link::window::Window;
 use enroute_types::{BrokerId, EventFrame, LinkId, Message, Role};
-use enroute_wire::{ControlFrame, Goodbye};
+use enroute_wire::{ControlFrame, Goodbye, LinkFrame};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,6 +36,8 @@ pub(crate) struct Link {
     pub(crate) gate: Option<LeafGate>,
     /// Takes the renewed invitations that the neighbour sends.
     pub(crate) renewals: mpsc::Sender<Bytes>,
+    /// Takes the frames with which a hub sees and steers its site.
+    pub(crate) site_frames: mpsc::Sender<LinkFrame>,
     /// At a leaf, what its hub has last said about its archive.
     pub(crate) can_hub_store: watch::Sender<bool>,
     pub(crate) counts: Counts,

@@ -116,6 +116,9 @@ impl EventLoop {
             }
             ControlInput::Trace { event, answer } => _ = answer.send(self.broker.trace(&event, self.now())),
             ControlInput::Interested { event, answer } => _ = answer.send(self.broker.interested(&event, self.now())),
+            ControlInput::SitesToReview { also, answer } => _ = answer.send(self.broker.sites_to_review(&also)),
+            ControlInput::LocateSite { site, answer } => _ = answer.send(self.broker.locate_site(&site)),
+            ControlInput::HasBeenHub { broker, answer } => _ = answer.send(self.broker.has_been_hub(broker)),
             ControlInput::Watch { filter, interest } => self.watch(filter, interest),
             ControlInput::Storage(input) => {
                 // A full disk repeats its last position, which must not make publishers wait again.

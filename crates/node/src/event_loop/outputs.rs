@@ -216,7 +216,7 @@ impl EventLoop {
                     "the broker is stopping, so the events that it has been unable to send may be lost"
                 );
             }
-            Output::Warning(warning) => tracing::warn!("{warning}"),
+            Output::Warning(warning) => tracing::warn!("{}", self.broker.name_brokers(&warning)),
             _ => tracing::error!("the node does not know an output of its core, which is a bug"),
         }
     }

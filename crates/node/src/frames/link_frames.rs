@@ -74,6 +74,10 @@ impl LinkFrames {
             }
             LinkFrame::Renewal(invitation) => _ = link.renewals.try_send(Bytes::copy_from_slice(&invitation)),
             LinkFrame::Storage { can_store } => _ = link.can_hub_store.send_replace(can_store),
+            LinkFrame::Report(_) | LinkFrame::Hubs { .. } | LinkFrame::AskStatus | LinkFrame::Status { .. } => {
+                // Only a neighbour that floods the link can fill the channel.
+                let _ = link.site_frames.try_send(frame);
+            }
             _ => return Err(violation("it uses a feature that was not negotiated")),
         }
         Ok(())

@@ -248,7 +248,8 @@ pub(crate) async fn dial(
     }
     let hello = DataHello { dialled_by, dial };
     let features = context.local.settings.compression().features();
-    let first = encode_data_hello(hello, features.with(LinkFeatures::RENEWALS).with(LinkFeatures::STORAGE))?;
+    let accepted = LinkFeatures::RENEWALS.with(LinkFeatures::STORAGE).with(LinkFeatures::SITE_CONTROL);
+    let first = encode_data_hello(hello, features.with(accepted))?;
     let (data, frame, second) = open(&connection, EVENT_PROTOCOL, Traffic::Data, &first).await?;
     let features = LinkFeatures::of_data_hello(&frame);
     if or_protocol_error(DataFrame::decode(frame))? != DataFrame::Hello(hello) {
@@ -306,7 +307,7 @@ pub(crate) async fn accept(
         Ok(hello) => hello,
         Err(error) => return Err(send_refusal(&mut control, error, None).await),
     };
-    if let Err(error) = check_hello(context, peer, &hello) {
+    if let Err(error) = check_hello(context, peer, &hello).await {
         if let Some(refusal) = &error.refusal() {
             roster::refused(&context.core, &context.admission, peer, &hello, refusal).await;
             if let Some(revocation) = context.admission.revocation_of(&peer, hello.invitation.as_ref()) {
@@ -324,8 +325,10 @@ pub(crate) async fn accept(
     let own_incarnation = own.incarnation;
     let version = or_protocol_error(BROKER_VERSIONS.highest_common(hello.versions))?;
     let can_archive = *context.local.can_archive.borrow() == Some(true);
-    let storage = if can_archive { LinkFeatures::STORAGE } else { LinkFeatures::default() };
-    let data = awaited.expect(connection.id, &hello, context.local.settings.compression().features().with(storage));
+    let offers = [(can_archive, LinkFeatures::STORAGE), (context.local.controls_sites(), LinkFeatures::SITE_CONTROL)];
+    let offered = offers.into_iter().filter_map(|(is_offered, feature)| is_offered.then_some(feature));
+    let own_features = offered.fold(context.local.settings.compression().features(), LinkFeatures::with);
+    let data = awaited.expect(connection.id, &hello, own_features);
     send(control.get_mut(), &encode(&ControlFrame::HelloAck(HelloAck { version, hello: own }))?).await?;
     let acknowledged_at = Instant::now();
     let data = tokio::select! {
@@ -416,11 +419,11 @@ async fn read_hello(control: &mut FramedStream, peer: PeerId) -> Result<Hello, H
 }
 
 /// Validates the dialler's hello.
-fn check_hello(context: &LinkContext, peer: PeerId, hello: &Hello) -> Result<(), HandshakeError> {
+async fn check_hello(context: &LinkContext, peer: PeerId, hello: &Hello) -> Result<(), HandshakeError> {
     if hello.broker == context.local.broker && peer == context.local.peer {
         return refuse(RefusalCode::Oneself, "the broker has dialled itself".into());
     }
-    admit(context, peer, hello).map_err(HandshakeError::RefusedLocally)?;
+    admit(context, peer, hello).await.map_err(HandshakeError::RefusedLocally)?;
     if hello.dialled_by != hello.broker {
         return refuse(RefusalCode::Unreadable, "the handshake names another broker as the dialler".into());
     }
@@ -451,13 +454,13 @@ fn check_hello(context: &LinkContext, peer: PeerId, hello: &Hello) -> Result<(),
 }
 
 /// Decides whether the network and the access rules admit a broker that has dialled this one.
-fn admit(context: &LinkContext, peer: PeerId, hello: &Hello) -> Result<(), HelloRefused> {
+async fn admit(context: &LinkContext, peer: PeerId, hello: &Hello) -> Result<(), HelloRefused> {
     context.admission.admit_now(&peer, hello.invitation.as_ref(), hello.role)?;
     if hello.role != Role::Leaf {
         return Ok(());
     }
     let invitation = context.admission.verified(&peer, hello.invitation.as_ref());
-    let admitted = context.gate_for(peer, invitation.as_ref()).admit();
+    let admitted = context.gate_for(peer, invitation.as_ref()).await.admit();
     admitted.map_err(|reason| HelloRefused::new(RefusalCode::NotAllowed, reason))
 }
 

@@ -9,6 +9,8 @@ mod event_writer;
 pub(crate) mod handshake;
 pub(crate) mod listen;
 mod renewal;
+mod site_control;
+pub(crate) mod steering;
 mod storage;
 pub(crate) mod swarm;
 pub(crate) mod transport;
@@ -23,10 +25,11 @@ use crate::frames::{FramedReader, ReadError, write};
 use crate::invitation::Invitation;
 use crate::links::event_writer::write_events;
 use crate::links::handshake::{Established, FramedStream};
+use crate::links::steering::Steering;
 use crate::local::LocalBroker;
 use crate::membership::renewals::Renewals;
 use crate::membership::roster;
-use crate::neighbours::link_limits;
+use crate::neighbours::{id_of, link_limits};
 use crate::queues::batches::{BatchSizer, MAX_PENDING_BATCHES, new_batch};
 use crate::queues::control_queue::ControlQueue;
 use crate::queues::event_queue::EventQueue;
@@ -34,6 +37,8 @@ use crate::security::access::{Access, LeafGate};
 use crate::security::admission::Admission;
 use crate::security::refusals::Refusals;
 use crate::security::signatures::{RecordCheck, RecordVerifier};
+use crate::sites::Sites;
+use crate::status::StatusReporter;
 use crate::status::health::HealthTracker;
 use crate::tasks::Tasks;
 use bytes::BytesMut;
@@ -71,6 +76,9 @@ pub(crate) struct LinkContext {
     pub(crate) records: RecordVerifier,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) health: Arc<HealthTracker>,
+    pub(crate) status: Arc<StatusReporter>,
+    pub(crate) sites: Arc<Sites>,
+    pub(crate) steering: Arc<Steering>,
     pub(crate) lost_at_shutdown: Arc<AtomicU64>,
     /// The number of links to core brokers.
     pub(crate) core_links: AtomicUsize,
@@ -86,8 +94,12 @@ impl LinkContext {
         link_limits(&self.local).is_some_and(|limits| all >= limits.max + uncounted)
     }
 
-    fn gate_for(&self, leaf: PeerId, invitation: Option<&Invitation>) -> LeafGate {
-        LeafGate::new(self.access.clone(), self.local.limits.clone(), leaf.to_string(), invitation)
+    async fn gate_for(&self, leaf: PeerId, invitation: Option<&Invitation>) -> LeafGate {
+        let gate = LeafGate::new(self.access.clone(), self.local.limits.clone(), leaf.to_string(), invitation);
+        let has_been_hub = |answer| ControlInput::HasBeenHub { broker: id_of(&leaf), answer };
+        let is_former_hub =
+            invitation.is_some_and(Invitation::is_for_hub) && self.core.query(has_been_hub).await == Some(true);
+        gate.with_roles(is_former_hub, self.local.controls_sites())
     }
 }
 
@@ -120,11 +132,12 @@ pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established,
     context.admission.queue_revocation_exchange(peer);
     let config = &context.local.config;
     let presented = context.admission.verified(&peer, invitation.as_ref());
-    let gate = (neighbour.role == Role::Leaf).then(|| context.gate_for(peer, presented.as_ref()));
+    let gate = if neighbour.role == Role::Leaf { Some(context.gate_for(peer, presented.as_ref()).await) } else { None };
     let keep_alive = config.keep_alive_with(neighbour.role, hello.keep_alive_ms);
     let is_core = neighbour.role == Role::Core;
     let bound = context.admission.bound_update(&peer, invitation.as_ref()).filter(|_| is_core);
     let (renewals, received_renewals) = mpsc::channel(renewal::CAPACITY);
+    let (site_frames, received_site_frames) = mpsc::channel(site_control::CAPACITY);
     let link = Arc::new(Link {
         id: context.local.next_link(),
         neighbour,
@@ -137,6 +150,7 @@ pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established,
         compression: CompressionState::new(context.local.settings.compression().negotiate(features)),
         gate,
         renewals,
+        site_frames,
         can_hub_store: watch::Sender::new(true),
         counts: Counts::default(),
         batch_sizer: BatchSizer::default(),
@@ -170,7 +184,8 @@ pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established,
         let (mut loss, reason) = tokio::select! {
             ended = serve(&context, &link, control, data) => ended,
             never = link.measure_round_trips(Pinger::new(connection), report_round_trip) => match never {},
-            never = renewal::serve(&context, &link, peer, received_renewals, presented) => match never {},
+            never = renewal::serve(&context, &link, peer, received_renewals, presented.clone()) => match never {},
+            never = site_control::serve(&context, &link, features, presented.as_ref(), received_site_frames) => match never {},
             never = storage::serve(&context, &link, peer, features) => match never {},
             () = shutdown_deadline(&context) => (LinkLoss::Stable, "the shutdown timeout has expired".into()),
         };

@@ -95,8 +95,8 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
     ) -> Self {
         let mut peers = if context.local.is_leaf() { Peers::uplinks() } else { Peers::default() };
         let now = Instant::now();
-        for address in &context.local.config.leaf {
-            peers.add(address.clone(), now);
+        for address in context.steering.uplinks() {
+            peers.add(address, now);
         }
         // The builder has checked the costs.
         let configured = with_costs(&context.local.config.peers, &context.local.settings.peer_costs);
@@ -472,6 +472,12 @@ impl<const MAY_CHOOSE_NEIGHBOURS: bool> SwarmTask<MAY_CHOOSE_NEIGHBOURS> {
         match command {
             SwarmCommand::Connect(address) => self.peers.add(address, now),
             SwarmCommand::SetPeers(peers) => self.set_peers(&peers, now),
+            SwarmCommand::SetUplinks { addresses, reason } => {
+                self.peers.set_uplinks(addresses, now);
+                if let Some((hub, reason)) = self.peers.linked().into_keys().next().zip(reason) {
+                    self.drop_link(id_of(&hub), reason);
+                }
+            }
             SwarmCommand::LinkUp { peer, target, is_demanded } => {
                 if let Some(target) = target {
                     self.reached(target, peer);

@@ -115,6 +115,11 @@ impl LocalBroker {
         !self.config.leaf.is_empty()
     }
 
+    /// Whether this is a hub that publishes the states of its sites, and passes orders on.
+    pub(crate) fn controls_sites(&self) -> bool {
+        self.settings.site_reports && self.invitation.get().is_some_and(|it| it.is_for_hub())
+    }
+
     /// Whether an event can never leave this broker although its publisher may expect that.
     pub(crate) fn strands(&self, event: &Event) -> bool {
         !self.settings.keep_forbidden_local && self.invitation.forbids(event)

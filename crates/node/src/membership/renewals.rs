@@ -1,7 +1,7 @@
 //! The renewed invitations that a parent hands to its leaf brokers.
 //!
-//! The operator puts them into the file `renewals` in the data directory, and the broker reads it again whenever it
-//! changes. Each line has an invitation, which a name or any other text may follow.
+//! They come from the operator's orders, and from the file `renewals` in the data directory, which the broker reads again
+//! whenever it changes. Each line of that has an invitation, which a name or any other text may follow.
 //!
 //! A leaf never returns to an earlier invitation, so a renewal that this broker's access rules would refuse is withheld.
 //! That is a problem only for a leaf that has come here, because the file also lists core brokers and the leaves of others.
@@ -26,8 +26,8 @@ pub(super) const FILE: &str = "renewals";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const PROBLEM: &str = "renewals_unusable";
 const REMEDY: &str = "copy the output of `enroute network renew` to that file again, or delete it";
-const WITHHELD_REMEDY: &str = "add an invitation to that file whose team and rights the access rules admit, or change \
-                               the rules";
+const WITHHELD_REMEDY: &str =
+    "apply a later invitation whose team and rights the access rules admit, or change the rules";
 
 /// The content of a file of invitations.
 #[derive(Debug, Default)]
@@ -50,6 +50,13 @@ struct Known {
     rules: watch::Receiver<AccessRules>,
 }
 
+/// The invitations of both sources.
+#[derive(Default)]
+struct Listed {
+    of_file: Vec<SignedInvitation>,
+    ordered: Vec<SignedInvitation>,
+}
+
 /// The reasons for the problem.
 #[derive(Default)]
 struct Faults {
@@ -65,8 +72,8 @@ impl Faults {
         }
         let first = self.withheld.values().next()?;
         let cause = match self.withheld.len() {
-            1 => format!("a renewal in the file `{FILE}` is withheld: with it, {first}"),
-            count => format!("{count} renewals in the file `{FILE}` are withheld: with the first, {first}"),
+            1 => format!("a renewal is withheld: with it, {first}"),
+            count => format!("{count} renewals are withheld: with the first, {first}"),
         };
         Some(Problem::new(PROBLEM, cause, WITHHELD_REMEDY))
     }
@@ -81,6 +88,7 @@ pub(crate) struct Renewals {
     problems: Arc<Problems>,
     /// It is locked while the file is read.
     known: Mutex<Known>,
+    listed: parking_lot::Mutex<Listed>,
     by_peer: watch::Sender<BTreeMap<PeerId, Vec<SignedInvitation>>>,
     /// The invitation that each leaf has presented last, for those that are asleep when the file or the rules change.
     presented: parking_lot::Mutex<BTreeMap<PeerId, Invitation>>,
@@ -103,6 +111,7 @@ impl Renewals {
             by_peer: watch::Sender::default(),
             presented: Default::default(),
             faults: Default::default(),
+            listed: Default::default(),
         }
     }
 
@@ -120,7 +129,12 @@ impl Renewals {
         let presented = self.presented.lock().get(&peer)?.clone();
         let valid = self.valid_renewals(&presented);
         let before = faults.withheld.remove(&peer);
-        let refusal = valid.first().and_then(|latest| self.check_rules(&latest.invitation).err());
+        // No rule lists a former hub, which keeps its rights with such a renewal.
+        let check = |renewal: &Invitation| match presented.is_for_hub() && renewal.has_same_rights(&presented) {
+            true => Ok(()),
+            false => self.check_rules(renewal),
+        };
+        let refusal = valid.first().and_then(|latest| check(&latest.invitation).err());
         if let Some(reason) = refusal {
             if before.as_ref() != Some(&reason) {
                 tracing::warn!("withholding a renewal: with it, {reason}");
@@ -128,7 +142,7 @@ impl Renewals {
             faults.withheld.insert(peer, reason);
         }
         self.report(&faults);
-        valid.into_iter().find(|it| self.check_rules(&it.invitation).is_ok())
+        valid.into_iter().find(|it| check(&it.invitation).is_ok())
     }
 
     /// The latest comes first. A revoked invitation has none, so that a careless renewal does not bring a stolen site
@@ -205,24 +219,39 @@ impl Renewals {
         } else {
             return;
         }
+        self.review_all();
+    }
+
+    /// Replaces the invitations that have come as orders.
+    pub(crate) fn set_ordered(&self, invitations: Vec<SignedInvitation>) {
+        self.change(|listed| listed.ordered = invitations);
+        self.review_all();
+    }
+
+    fn review_all(&self) {
         let leaves: Vec<PeerId> = self.presented.lock().keys().copied().collect();
         for leaf in leaves {
             self.review(leaf);
         }
     }
 
-    fn apply(&self, Content { invitations, mut fault }: Content) {
+    fn change(&self, change: impl FnOnce(&mut Listed)) {
+        let mut listed = self.listed.lock();
+        change(&mut listed);
         let mut by_peer: BTreeMap<PeerId, Vec<SignedInvitation>> = BTreeMap::new();
-        for signed in invitations {
-            let Invitation { network, peer, .. } = signed.invitation;
-            if self.admission.trusts(network) {
-                by_peer.entry(peer).or_default().push(signed);
-            } else {
-                fault.get_or_insert(format!("the file `{FILE}` has invitations to another network, {network}"));
-            }
+        for signed in listed.of_file.iter().chain(&listed.ordered) {
+            by_peer.entry(signed.invitation.peer).or_default().push(signed.clone());
         }
-        tracing::info!(peers = by_peer.len(), "read the renewed invitations");
         self.by_peer.send_replace(by_peer);
+    }
+
+    fn apply(&self, Content { mut invitations, mut fault }: Content) {
+        for foreign in invitations.extract_if(.., |it| !self.admission.trusts(it.invitation.network)) {
+            let network = foreign.invitation.network;
+            fault.get_or_insert(format!("the file `{FILE}` has invitations to another network, {network}"));
+        }
+        tracing::info!(invitations = invitations.len(), "read the renewed invitations");
+        self.change(|listed| listed.of_file = invitations);
         if let Some(fault) = &fault {
             tracing::warn!("{fault}: {REMEDY}");
         }

@@ -6,6 +6,7 @@
 //! task executes the resulting actions.
 
 pub(crate) mod address_book;
+pub(crate) mod hub_choice;
 pub(crate) mod peers;
 pub(crate) mod refuge;
 pub(crate) mod rejoin;

@@ -16,7 +16,7 @@ use crate::security::refusals::Refusals;
 use crate::status::health::HealthTracker;
 use crate::status::remote_addresses::RemoteAddresses;
 use crate::status::resources::ResourceMeter;
-use enroute_client_core::{NodeStatus, StatusReport};
+use enroute_client_core::{Health, NodeStatus, StatusReport};
 use enroute_types::{ClientId, StatusExt};
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
@@ -78,6 +78,12 @@ impl StatusReporter {
             report.mqtt = devices.status().await;
         }
         Some(report)
+    }
+
+    /// The health alone; `None` once the node has stopped.
+    pub(crate) async fn health(&self) -> Option<Health> {
+        let (status, dials) = self.status_and_dials().await?;
+        Some(self.health.report(status, self.status_ext().await?, &dials.full_peers).health)
     }
 
     /// The whole status; `None` once the node has stopped.

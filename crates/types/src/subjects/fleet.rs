@@ -67,6 +67,26 @@ pub struct FleetBroker {
     pub backlog: Option<u64>,
     /// The time at which that number last changed, in seconds since 1970.
     pub backlog_at: Option<u64>,
+    /// The age of a site's last durable event in the answering hub's archive.
+    pub last_event_seconds: Option<u64>,
+    /// What a site has last told its hub.
+    #[serde(flatten)]
+    pub report: SiteReport,
+    /// Whether the site has yet to move to the latest list of hubs that was signed for it.
+    pub has_pending_hubs: bool,
+}
+
+/// What a site has told its hub. It is empty unless that hub has the setting `site_reports`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SiteReport {
+    /// Its release, such as `0.2.0`.
+    pub version: Option<String>,
+    /// `healthy` or `degraded`. A site of release 0.1.7 does not report this.
+    pub health: Option<String>,
+    /// The kinds of at most eight of its problems. Those about its uplink are left out.
+    pub problems: Vec<String>,
 }
 
 /// Whether the hubs admit a broker. The first of revoked, expired, refused and expiring that applies is given.
@@ -161,6 +181,6 @@ pub struct FleetStatus {
     /// The sum of the leaves' last known backlogs.
     pub backlog: u64,
     /// At most 200 of the brokers: first the overdue ones, then those asleep, and then those online. In each state,
-    /// those whose standing needs attention come first.
+    /// those whose standing or health needs attention come first.
     pub brokers: Vec<FleetBroker>,
 }

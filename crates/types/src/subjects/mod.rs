@@ -19,7 +19,7 @@ pub use durable::{
     Attachment, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange, PeekedEvent, StartPosition,
 };
 pub use filter_set::{FilterBatch, FilterPage, NameHash, NamedFilter, RefusedFilter, SetCommand};
-pub use fleet::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
+pub use fleet::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, SiteReport, Standing};
 pub use keyed::KeyedEvent;
 pub use mqtt::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
 pub use nack::{Nack, Retry};

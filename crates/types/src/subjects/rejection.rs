@@ -52,9 +52,11 @@ pub enum RejectionKind {
     UploadLost,
     /// A leaf's uploads are stored, but its durable subscriptions have not caught up in time.
     NotSynced,
+    /// A retirement would discard events or subscriptions that only that broker has.
+    WouldDiscard,
 }
 
-const CODES: [(RejectionKind, &str); 14] = [
+const CODES: [(RejectionKind, &str); 15] = [
     (RejectionKind::Unsupported, "unsupported"),
     (RejectionKind::InvalidArgument, "invalid-argument"),
     (RejectionKind::AlreadyExists, "already-exists"),
@@ -69,6 +71,7 @@ const CODES: [(RejectionKind, &str); 14] = [
     (RejectionKind::NotRecorded, "not-recorded"),
     (RejectionKind::UploadLost, "upload-lost"),
     (RejectionKind::NotSynced, "not-synced"),
+    (RejectionKind::WouldDiscard, "would-discard"),
 ];
 
 impl RejectionKind {

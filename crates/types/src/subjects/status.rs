@@ -46,6 +46,9 @@ pub struct StatusExt {
     pub retained: RetainedStatus,
     /// The brokers of the network, and whether they are online.
     pub fleet: FleetStatus,
+    /// The last five topics of the events that a leaf's invitation has [kept local](CountersExt::kept_local), latest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub local_topics: Vec<String>,
     /// The conditions that make the broker degraded.
     pub problems: Vec<Problem>,
     /// The sources of the last hour's lost events, latest first, as problems name them. Only this project's driver
@@ -86,6 +89,8 @@ pub struct CountersExt {
     pub idempotency_keys_evicted: u64,
     /// Rows that stored tables evicted because they were full.
     pub stored_rows_evicted: u64,
+    /// Events that a leaf did not send to its parent, because its invitation does not let it publish them.
+    pub kept_local: u64,
 }
 
 /// A region, as one broker sees it.

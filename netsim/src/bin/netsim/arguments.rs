@@ -193,7 +193,7 @@ pub(crate) enum Command {
         #[arg(long, default_value_t = 30)]
         brokers: usize,
         /// Run only one kind of schedule: ordinary, general, slow-links, mqtt, sets, archives, recovery, hubs, replays, backlogs,
-        /// slow-clients or strains.
+        /// slow-clients, strains or hand-overs.
         #[arg(long)]
         kind: Option<ScheduleKind>,
         /// Stop after this many failures.

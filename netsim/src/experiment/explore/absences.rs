@@ -75,7 +75,7 @@ impl ScheduleBuilder {
         }
         self.wait(ms.into());
         if is_retired || is_replaced {
-            self.steps.push(Step::Retire { client, broker: broker.clone() });
+            self.steps.push(Step::Retire { client, broker: broker.clone(), force: true });
         }
         if is_replaced {
             self.steps.push(Step::Restore { broker: broker.clone(), name: BLANK.into() });

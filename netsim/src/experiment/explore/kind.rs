@@ -1,6 +1,7 @@
 //! The kinds of schedules.
 
 use super::calls::add_calls;
+use super::hand_overs::hand_over_schedule;
 use super::ordinary::ordinary_schedule;
 use super::recovery::recovery_schedule;
 use super::replays::replay_schedule;
@@ -41,10 +42,12 @@ pub enum ScheduleKind {
     SlowClients,
     /// A fleet with a hung disk, pages that reconnect, and sites that stop.
     Strains,
+    /// A fleet that removes a hub, whose events wait for absent sites.
+    HandOvers,
 }
 
 impl ScheduleKind {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Ordinary,
         Self::General,
         Self::SlowLinks,
@@ -57,6 +60,7 @@ impl ScheduleKind {
         Self::Backlogs,
         Self::SlowClients,
         Self::Strains,
+        Self::HandOvers,
     ];
 
     /// The kinds that a seed runs by default, in order.
@@ -70,6 +74,7 @@ impl ScheduleKind {
             Self::Backlogs => seed % 8 == 4,
             Self::SlowClients => seed % 8 == 6,
             Self::Strains => seed % 8 == 2,
+            Self::HandOvers => seed % 4 == 1,
             Self::Ordinary | Self::General | Self::SlowLinks | Self::Archives => true,
         })
     }
@@ -98,6 +103,7 @@ impl ScheduleKind {
             Self::Backlogs => backlog_schedule(seed, brokers),
             Self::SlowClients => slow_client_schedule(seed, brokers),
             Self::Strains => Ok(strain_schedule(seed)),
+            Self::HandOvers => Ok(hand_over_schedule(seed)),
         }
     }
 
@@ -115,6 +121,7 @@ impl ScheduleKind {
             Self::Backlogs => "backlogs",
             Self::SlowClients => "slow-clients",
             Self::Strains => "strains",
+            Self::HandOvers => "hand-overs",
         }
     }
 }

@@ -6,6 +6,7 @@ mod calls;
 mod durable;
 mod failovers;
 mod groups;
+mod hand_overs;
 mod hubs;
 mod kind;
 mod mqtt;

@@ -168,15 +168,15 @@ fn start_site(number: usize) -> [Step; 3] {
     [Step::Disconnect { client: site(number) }, Step::RestartAll, Step::Connect { client: site(number) }]
 }
 
-fn hub(number: usize) -> String {
+pub(super) fn hub(number: usize) -> String {
     format!("h{number}")
 }
 
-fn site(number: usize) -> String {
+pub(super) fn site(number: usize) -> String {
     format!("s{number}")
 }
 
-fn reader(name: &str, broker: String, kind: ReaderKind, topic: &str) -> Step {
+pub(super) fn reader(name: &str, broker: String, kind: ReaderKind, topic: &str) -> Step {
     Step::StartReader { reader: name.into(), broker, kind, filter: format!("topic = '{topic}'"), from_start: false }
 }
 
@@ -185,6 +185,6 @@ fn publish(client: String, topic: &str, count: u32, interval_ms: u32) -> Step {
     Step::KeepPublishing { client, topic, mode: Mode::Durable, count, interval_ms, padding: 0, ttl_s: None }
 }
 
-fn wait(ms: u32) -> Step {
+pub(super) fn wait(ms: u32) -> Step {
     Step::Wait { ms: ms.into(), us: 0 }
 }

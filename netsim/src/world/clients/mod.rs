@@ -83,6 +83,8 @@ pub(crate) enum PendingRequest {
     Durable(DurableRequest),
     /// The retirement of a broker, which is refused at a leaf and for a broker that is online.
     Retirement,
+    /// The retirement of this broker without force.
+    Dispensing(usize),
     /// A wait for the upload of the events that a leaf had acknowledged at the oracle's moment `asked`.
     Upload {
         host: usize,
@@ -503,6 +505,8 @@ impl World {
         }
         match (&answer, &reply) {
             (PendingRequest::Retirement, Reply::Stored | Reply::Refused(_)) => {}
+            (PendingRequest::Dispensing(_), Reply::Refused(_)) => self.oracle.history.count("retirements_refused"),
+            (&PendingRequest::Dispensing(host), Reply::Stored) => _ = self.oracle.absences.dispensed.insert(host),
             (&PendingRequest::Upload { host, asked }, Reply::Stored) => self.check_confirmed_upload(host, asked),
             (&PendingRequest::Upload { host, asked }, Reply::Synced(_)) => self.check_sync(host, asked),
             (&PendingRequest::Upload { host, .. }, Reply::Refused(refusal)) => self.note_failed_call(host, refusal),

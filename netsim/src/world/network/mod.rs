@@ -5,6 +5,7 @@ pub(crate) mod leaf;
 mod lifecycle;
 pub(crate) mod link;
 pub(crate) mod mesh;
+mod roles;
 mod round_trip;
 mod signatures;
 mod spoofing;

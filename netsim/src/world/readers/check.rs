@@ -61,6 +61,11 @@ impl World {
 
     /// Whether a broker is retired and down.
     pub(crate) fn is_gone(&self, host: usize) -> bool {
+        self.is_discarded(host) || self.hosts[host].core.is_none() && self.oracle.absences.dispensed.contains(&host)
+    }
+
+    /// The same for a retirement with force, which may lose the broker's events.
+    fn is_discarded(&self, host: usize) -> bool {
         self.hosts[host].core.is_none() && self.oracle.gap_causes.retired.contains_key(&host)
     }
 
@@ -161,7 +166,7 @@ impl World {
 
     /// Whether the gap of a loss may stand for an event.
     fn accepts_gap(&self, Reader { plan, host, .. }: &Reader, event: &ReliableEvent) -> bool {
-        if event.is_forbidden || self.is_gone(event.host) {
+        if event.is_forbidden || self.is_discarded(event.host) {
             return true;
         }
         if event.is_durable {
@@ -202,7 +207,7 @@ impl World {
     /// Whether a source is gone, and a broker may not have read it up to a goodbye.
     fn may_have_lost_to_retirement(&self, host: usize) -> bool {
         let is_unread = |source: usize| self.may_have_missed_end(host, source, self.hosts[source].incarnation);
-        (0..self.hosts.len()).any(|source| self.is_gone(source) && is_unread(source))
+        (0..self.hosts.len()).any(|source| self.is_discarded(source) && is_unread(source))
     }
 
     /// Checks rules 3 and 6 for the figures from which a broker's health is derived.

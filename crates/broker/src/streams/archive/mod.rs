@@ -15,6 +15,7 @@
 mod follow;
 mod health;
 mod invariants;
+mod last_events;
 mod progress;
 mod serve;
 mod stand_in;
@@ -31,6 +32,7 @@ use crate::{BrokerId, Position, Time};
 use enroute_filter::Event;
 use follow::Following;
 use health::Growth;
+use last_events::LastEvents;
 use serve::Follower;
 use stand_in::StandIn;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -72,6 +74,7 @@ pub(crate) struct Archive {
     rounds: u64,
     growth: Growth,
     pub(crate) stand_in: StandIn,
+    pub(crate) last_events: LastEvents,
 }
 
 /// Another hub with an archive.
@@ -125,7 +128,8 @@ impl Archive {
     /// The archive of a recovered log. It can be read even if it is never activated.
     pub(crate) fn open(journal: &Journal, cx: &Context) -> Archive {
         let (after, complete_since) = (journal.archive().entries.last, cx.uptime());
-        Archive { tail: Tail { after, complete_since, ..Tail::default() }, ..Archive::default() }
+        let tail = Tail { after, complete_since, ..Tail::default() };
+        Archive { tail, last_events: LastEvents::open(journal, cx), ..Archive::default() }
     }
 
     pub(crate) fn is_active(&self) -> bool {
@@ -300,6 +304,7 @@ impl Archive {
             true => self.stored_heads.remove(&source),
             false => self.stored_heads.insert(source, at),
         };
+        self.last_events.note(&item);
         let copied_from = item.entry.via.map(|(hub, _)| hub);
         if copied_from.is_none() {
             self.to_compare = item.at;

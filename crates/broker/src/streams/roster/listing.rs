@@ -4,9 +4,11 @@ use super::{Roster, is_kept};
 use crate::envelope::{RosterState, Stream};
 use crate::journal::Journal;
 use crate::overlay::interest::Network;
+use crate::streams::archive::Archive;
 use crate::streams::readers::Readers;
 use crate::streams::sources::Sources;
 use crate::{BrokerId, FleetBroker, FleetStatus, Presence, Refusal, RejectionKind, Standing};
+use enroute_types::diagnostics::name_brokers;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ pub(crate) struct Listing<'a> {
     pub(crate) readers: &'a Readers,
     pub(crate) sources: &'a Sources,
     pub(crate) journal: &'a Journal,
+    pub(crate) archive: &'a Archive,
     pub(crate) net: &'a Network,
 }
 
@@ -48,8 +51,18 @@ impl Listing<'_> {
         listed.or_else(|| Some(&self.journal.profile(id)?.refusal.as_ref()?.value.name)).map_or("", |it| it)
     }
 
+    /// The name and the id of a broker, for a message.
+    pub(super) fn label(&self, id: BrokerId) -> String {
+        self.name_brokers(&id.to_string())
+    }
+
+    /// Adds the names to the broker ids in a sentence.
+    pub(crate) fn name_brokers(&self, text: &str) -> String {
+        name_brokers(text, |id| Some(self.name(id)))
+    }
+
     pub(super) fn presence(&self, id: BrokerId) -> Presence {
-        let Listing { roster, readers, sources, journal, net } = self;
+        let Listing { roster, readers, sources, journal, net, .. } = self;
         let is_linked =
             id == net.cx.identity.id || net.router.topology().route(id).is_some() || roster.leaves.contains_key(&id);
         match journal.roster_record(id) {
@@ -79,6 +92,10 @@ impl Listing<'_> {
         broker.name = self.name(id).to_owned();
         broker.hub = self.journal.roster_record(id).filter(|it| it.entry.is_leaf()).map(|it| it.entry.hub.to_string());
         self.add_profile(id, &mut broker);
+        broker.last_event_seconds = self.archive.last_events.age_of(id, &self.net.cx).map(|it| it.as_secs());
+        if let Some(record) = self.journal.roster_record(id) {
+            self.roster.reports.add_to(&record.entry, &mut broker);
+        }
         if broker.state != Presence::Online {
             broker.absent_seconds = self.absence(id).map(|it| it.as_secs());
             broker.durable_subscriptions = self.journal.goodbye_of(id).map(|it| it.durable_subscriptions);
@@ -106,22 +123,34 @@ impl Listing<'_> {
         self.add_totals(&all, &mut status);
         for state in listed {
             let mut ids: Vec<BrokerId> = with(state).collect();
-            ids.sort_by_cached_key(|id| matches!(self.standing(*id, state), None | Some(Standing::Valid)));
+            ids.sort_by_cached_key(|id| {
+                matches!(self.standing(*id, state), None | Some(Standing::Valid))
+                    && !self.roster.reports.has_problems(*id)
+            });
             let room = PAGE_SIZE - status.brokers.len();
             status.brokers.extend(ids.into_iter().take(room).map(|id| self.describe(id)));
         }
         status
     }
 
-    /// The absent broker with this id, peer id or name. Its replacement may have the same name.
-    pub(crate) fn find_absent(&self, text: &str) -> Result<BrokerId, Refusal> {
+    /// The brokers with this id, peer id or name. There is at least one.
+    pub(super) fn find(&self, text: &str) -> Result<Vec<BrokerId>, Refusal> {
         let all = self.brokers()?;
         let id = parse_id(text).unwrap_or_else(|| BrokerId::of_peer(text));
-        let has_name = |it: &BrokerId| self.name(*it) == text;
         let found: Vec<BrokerId> = match all.contains(&id) {
             true => vec![id],
-            false => all.into_iter().filter(|it| !text.is_empty() && has_name(it)).collect(),
+            false => all.into_iter().filter(|it| !text.is_empty() && self.name(*it) == text).collect(),
         };
+        if found.is_empty() {
+            let message = format!("the fleet has no broker with the name or id '{text}'");
+            return Err(RejectionKind::InvalidArgument.refusal(message));
+        }
+        Ok(found)
+    }
+
+    /// The absent broker with this id, peer id or name. Its replacement may have the same name.
+    pub(crate) fn find_absent(&self, text: &str) -> Result<BrokerId, Refusal> {
+        let found = self.find(text)?;
         let with = |state| found.iter().copied().filter(move |it| self.presence(*it) == state);
         match with(Presence::Asleep).chain(with(Presence::Overdue)).collect::<Vec<_>>()[..] {
             [id] => Ok(id),
@@ -129,10 +158,7 @@ impl Listing<'_> {
                 Err(RejectionKind::InUse
                     .refusal(format_args!("broker '{text}' is online; stop it before you retire it")))
             }
-            [] => found.first().copied().ok_or_else(|| {
-                RejectionKind::InvalidArgument
-                    .refusal(format_args!("the fleet has no broker with the name or id '{text}'"))
-            }),
+            [] => Ok(found[0]),
             [one, other, ..] => Err(RejectionKind::InvalidArgument.refusal(format_args!(
                 "several absent brokers are named '{text}', such as {one} and {other}; give an id"
             ))),

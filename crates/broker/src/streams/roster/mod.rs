@@ -21,6 +21,9 @@ mod listing;
 mod profiles;
 mod regions;
 mod reliable_runs;
+mod reports;
+mod retirement;
+mod sites;
 mod standing;
 
 pub(crate) use bounds::{concerns, gap_filter_on, state_bound};
@@ -41,6 +44,7 @@ use crate::{BrokerId, LinkId, Position, Problem, Time};
 use backlog::BacklogReport;
 use exchange::Exchange;
 use reliable_runs::ReliableRuns;
+use reports::Reports;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -66,6 +70,7 @@ pub(crate) struct Roster {
     /// The renewed invitations that the driver has for each leaf.
     renewed: BTreeMap<BrokerId, Vec<crate::LeafInvitation>>,
     pub(crate) backlog: BacklogReport,
+    pub(crate) reports: Reports,
     reliable_runs: ReliableRuns,
 }
 
@@ -157,6 +162,7 @@ impl Roster {
         self.note_reliable_run(&entry, journal, net);
         if journal.put_roster_entry(entry, &mut net.cx) {
             self.changes.push((id, before));
+            self.reports.note_changed(id, &net.cx);
             self.exchange.queue(id, from, journal, net);
         }
     }
@@ -326,10 +332,15 @@ impl Roster {
                 }
             }
             RosterMessage::Backlog(events) => self.set_backlog(leaf, events, journal, net),
-            RosterMessage::Goodbye(goodbye) if goodbye.incarnation >= incarnation => {
+            RosterMessage::Goodbye(mut goodbye) if goodbye.incarnation >= incarnation => {
                 self.leaves.remove(&leaf);
                 self.confirm_bound(leaf, Position::start_of(goodbye.incarnation.saturating_add(1)), journal, net);
                 let mut entry = revise(leaf, RosterState::Stopped, Some(goodbye.incarnation), journal, &net.cx);
+                // An outdated copy of a hub's directory must not pass for the end of its hand-over.
+                if let Some(earlier) = entry.goodbye.filter(|_| entry.is_archiving) {
+                    let head = &mut goodbye.heads[Stream::Durable as usize];
+                    *head = earlier.heads[Stream::Durable as usize].max(*head);
+                }
                 entry.note_goodbye(goodbye);
                 self.put(RosterEntry { hub, ..entry }, None, journal, net);
             }

@@ -10,6 +10,7 @@
 //!    broker may learn of the loss before it learns of a wider invitation.
 //! 5. If it grows or is suspended while its leaf is given up, the readers that it has spared get their gap.
 
+use super::reports::Reported;
 use super::{Roster, is_kept, printable};
 use crate::envelope::{
     Credentials, FetchResponse, FetchStatus, InvitationTerms, LastRefusal, PositionKind, Profile, PublishBound, Stamped,
@@ -88,6 +89,9 @@ impl Roster {
                 *latest = at.max(*latest);
             }
             Membership::Renewals(all) => self.on_renewals(all, journal, net),
+            Membership::Reported { leaf, hub, report, has_pending_hubs } => {
+                self.reports.put(leaf, Reported { hub, report, has_pending_hubs })
+            }
         }
     }
 
@@ -227,6 +231,7 @@ impl Roster {
             self.remember_bound(leaf, journal);
             if journal.put_profile(leaf, profile, &mut net.cx) {
                 self.exchange.queue(leaf, knower, journal, net);
+                self.reports.note_changed(leaf, &net.cx);
             }
         }
     }

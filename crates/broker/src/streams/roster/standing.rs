@@ -13,7 +13,7 @@ impl Listing<'_> {
         self.net.cx.unix_micros() / 1_000_000
     }
 
-    fn terms(&self, id: BrokerId) -> Option<&InvitationTerms> {
+    pub(super) fn terms(&self, id: BrokerId) -> Option<&InvitationTerms> {
         self.journal.profile(id)?.credentials.as_ref()?.value.invitation.as_ref()
     }
 

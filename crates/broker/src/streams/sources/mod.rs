@@ -184,9 +184,11 @@ impl Sources {
         net: &mut Network,
     ) -> usize {
         let (own, is_local) = (net.cx.own_stream(stream), net.interest.is_local(event));
+        if is_local {
+            net.cx.note_local_event(event);
+        }
         // Only other brokers read the reliable stream. They would take the eviction of a skipped event for a loss.
         if is_local && stream == Stream::Reliable {
-            net.cx.counters.quenched += 1;
             return 0;
         }
         if !self.serves(own) {

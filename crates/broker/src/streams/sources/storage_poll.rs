@@ -126,7 +126,8 @@ impl Sources {
         let topology = net.router.topology();
         let readers = &self.streams[origin].readers;
         let has_archive = |broker| {
-            journal.roster_record(broker).is_some_and(|it| it.entry.is_archiving) && !net.interest.is_restricted(broker)
+            journal.roster_record(broker).is_some_and(|it| it.entry.has_archive())
+                && !net.interest.is_restricted(broker)
         };
         let is_excused =
             |broker| topology.route(broker).is_some() && readers.get(&broker).is_some_and(|it| it.cannot_store);
@@ -160,7 +161,7 @@ impl Sources {
         }
         let reachable = net.router.topology().reachable();
         let homes = journal.absent_homes(net).into_iter().filter(|it| refuses || readers.contains_key(it));
-        let recent = readers.keys().copied().filter(|it| refuses && !journal.is_retired(*it));
+        let recent = readers.keys().copied().filter(|it| refuses && !journal.has_left_core(*it));
         let own_answer = answer_of(own);
         let answer_for = |broker| {
             let answer = answer_of(broker);

@@ -264,8 +264,9 @@ impl Sources {
             return false;
         };
         source.sent_up = at;
-        if net.interest.is_local(&event) || is_partial(stream, net) && is_unwanted(&event, &self.lower_readers, net) {
-            net.cx.counters.quenched += 1;
+        let is_local = net.interest.is_local(&event);
+        if is_local || is_partial(stream, net) && is_unwanted(&event, &self.lower_readers, net) {
+            net.cx.counters.quenched += u64::from(!is_local);
             if net.cx.now.since(upstream.pushed.time) >= POSITION_INTERVAL {
                 self.push_position(stream, pacer, net);
             }

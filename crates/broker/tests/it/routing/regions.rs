@@ -52,7 +52,7 @@ fn retiring_or_renaming_its_brokers_removes_a_region() {
     world.kill(gateway);
     world.kill(inner);
     world.advance(HOUR);
-    world.demand(home, 1, Command::RetireBroker { broker: gateway.to_string().into() });
+    world.demand(home, 1, Command::RetireBroker { broker: gateway.to_string().into(), force: true });
     assert!(matches!(&causes(&mut world, home)[..], [cause] if !cause.contains(&gateway.to_string())));
     start_in(&mut world, "usa", "inner");
     world.link(home, inner);

@@ -267,7 +267,7 @@ fn retiring_a_nested_leaf_frees_its_sessions_at_every_broker() {
     let blocked = Holder::claim(&mut world, depot, "s", OpenMode::Resume, persistent());
     world.advance(60 * SECOND);
     assert_eq!(rejection(blocked.reply(&world, blocked.opening)), Some(RejectionKind::HomeUnreachable));
-    world.demand(b, 1, Command::RetireBroker { broker: "van".into() });
+    world.demand(b, 1, Command::RetireBroker { broker: "van".into(), force: true });
     world.advance(SECOND);
     assert!(!Holder::resume(&mut world, depot, "s").is_present(&world));
 }

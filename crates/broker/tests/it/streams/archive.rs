@@ -106,7 +106,7 @@ impl Fleet {
     }
 
     fn retire_van(&mut self) {
-        self.world.demand(id("a"), 9, Command::RetireBroker { broker: id("van").to_string().into() });
+        self.world.demand(id("a"), 9, Command::RetireBroker { broker: id("van").to_string().into(), force: true });
     }
 
     fn backlog_at_b(&mut self) -> (Vec<i64>, usize) {
@@ -219,7 +219,7 @@ fn retiring_a_leaf_is_a_gap_for_a_sleeping_reader_unless_it_has_said_goodbye() {
         }
         fleet.world.advance(SECOND);
         let broker = id("van").to_string().into();
-        fleet.world.demand(id("a"), 4, Command::RetireBroker { broker });
+        fleet.world.demand(id("a"), 4, Command::RetireBroker { broker, force: true });
         fleet.start_leaf("shop", "b");
         assert_eq!(fleet.backlog(), (vec![2], gaps));
     }
@@ -233,7 +233,7 @@ fn retiring_an_undrained_leaf_is_one_gap_for_a_replay_that_resumes_across_it() {
     fleet.world.kill(id("van"));
     fleet.world.advance(SECOND);
     let broker = id("van").to_string().into();
-    fleet.world.demand(id("a"), 4, Command::RetireBroker { broker });
+    fleet.world.demand(id("a"), 4, Command::RetireBroker { broker, force: true });
     assert_eq!(resume(&mut fleet), (vec![], 1));
     assert_eq!(resume(&mut fleet), (vec![], 0));
     assert_eq!(fleet.replay("a"), (vec![1, 2], 0));

@@ -99,7 +99,7 @@ impl Sides {
     }
 
     fn retire_far(&mut self) {
-        let retire = Command::RetireBroker { broker: id("far").to_string().into() };
+        let retire = Command::RetireBroker { broker: id("far").to_string().into(), force: true };
         self.world.demand(id("near"), ADMIN, retire);
         self.world.advance(SETTLE_TIME);
     }

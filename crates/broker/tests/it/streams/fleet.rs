@@ -101,7 +101,7 @@ impl Fleet {
 
     /// Returns whether the broker was drained.
     fn retire(&mut self, at: &str, broker: &str) -> Result<bool, RejectionKind> {
-        let reply = self.world.call(id(at), ADMIN, Command::RetireBroker { broker: broker.into() });
+        let reply = self.world.call(id(at), ADMIN, Command::RetireBroker { broker: broker.into(), force: true });
         self.world.advance(SETTLE_TIME);
         match reply {
             Reply::Fleet(retired) => Ok(retired[0].is_drained),

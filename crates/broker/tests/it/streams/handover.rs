@@ -47,7 +47,7 @@ fn losses(world: &World, home: BrokerId) -> Vec<BrokerId> {
 
 /// Retires a broker, and returns whether it was drained.
 fn retire(world: &mut World, hub: BrokerId, broker: BrokerId) -> bool {
-    match world.call(hub, ADMIN, Command::RetireBroker { broker: broker.to_string().into() }) {
+    match world.call(hub, ADMIN, Command::RetireBroker { broker: broker.to_string().into(), force: true }) {
         Reply::Fleet(retired) => retired[0].is_drained,
         other => panic!("{other:?}"),
     }

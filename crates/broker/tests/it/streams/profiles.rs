@@ -131,7 +131,7 @@ impl Fleet {
 
     fn retire(&mut self, hub: &str, leaf: &str) {
         self.world.advance(SECOND);
-        self.world.demand(id(hub), ADMIN, Command::RetireBroker { broker: leaf.into() });
+        self.world.demand(id(hub), ADMIN, Command::RetireBroker { broker: leaf.into(), force: true });
         self.world.advance(NAP);
     }
 
@@ -281,7 +281,7 @@ fn a_table_counts_the_loss_although_its_leaf_restarts_during_the_delay() {
     fleet.world.advance(SETTLE_TIME);
     fleet.world.kill(id("van"));
     fleet.world.advance(SECOND);
-    fleet.world.demand(id("a"), ADMIN, Command::RetireBroker { broker: "van".into() });
+    fleet.world.demand(id("a"), ADMIN, Command::RetireBroker { broker: "van".into(), force: true });
     while fleet.world.gaps(id("office"), 31).is_empty() {
         fleet.world.advance(Duration::from_millis(1));
     }

@@ -234,7 +234,7 @@ fn the_events_of_a_retired_source_are_a_gap() {
     setup.overflow(|it| it.publish([1, 2]));
     setup.world.stop(setup.source);
     setup.world.advance(60 * SECOND);
-    setup.world.demand(setup.home, 2, Command::RetireBroker { broker: setup.source.to_string().into() });
+    setup.world.demand(setup.home, 2, Command::RetireBroker { broker: setup.source.to_string().into(), force: true });
     setup.read_once();
     setup.world.advance(60 * SECOND);
     let is_loss = |gap: &&Gap| !gap.is_unreachable() && gap.until.sequence - gap.after.sequence >= 2;

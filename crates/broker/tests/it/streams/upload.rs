@@ -272,7 +272,7 @@ fn a_refusing_leaf_waits_for_an_absent_home_until_it_returns_or_is_retired() {
             assert!(site.world.consumed(home, 1).ends_with(&[2, 3, 4, 5]));
             assert_eq!(site.world.gaps(home, 1), []);
         } else {
-            site.world.demand(site.hub, 2, Command::RetireBroker { broker: "home".into() });
+            site.world.demand(site.hub, 2, Command::RetireBroker { broker: "home".into(), force: true });
             assert!(site.releases_within(65, upto));
         }
     }

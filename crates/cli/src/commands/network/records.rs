@@ -1,7 +1,8 @@
 //! The records in the network key's directory: the invitations and the revocations that the key has signed.
 //!
-//! Both files are only appended to. A line of `invitations` has an invitation, which the holder's name may follow. A line
-//! of `revocations` has a revocation, as in the file of that name in a broker's data directory.
+//! The files are only appended to. A line of `invitations` has an invitation, which the holder's name may follow. A line
+//! of `revocations` has a revocation, as in the file of that name in a broker's data directory. A line of
+//! `site-regions` has a site's peer id, and the region of its hubs or `*` for all hubs.
 
 use crate::failure::{Context, Failure};
 use enroute_node::{Invitation, Invited, PeerId, read_invitation, read_revocation};
@@ -12,6 +13,8 @@ use std::path::Path;
 
 pub(super) const INVITATIONS: &str = "invitations";
 pub(crate) const REVOCATIONS: &str = "revocations";
+const SITE_REGIONS: &str = "site-regions";
+const ALL_HUBS: &str = "*";
 
 /// The latest invitation of a peer.
 pub(crate) struct Issued {
@@ -29,8 +32,27 @@ pub(crate) fn add_revocation(dir: &Path, line: &str) -> Result<(), Failure> {
     append(&dir.join(REVOCATIONS), line)
 }
 
+/// Records the region of some sites. `None` stands for all hubs.
+pub(crate) fn add_regions(
+    dir: &Path,
+    sites: impl Iterator<Item = PeerId>,
+    region: Option<&str>,
+) -> Result<(), Failure> {
+    let lines = Vec::from_iter(sites.map(|site| format!("{site} {}", region.unwrap_or(ALL_HUBS))));
+    append(&dir.join(SITE_REGIONS), &lines.join("\n"))
+}
+
+/// The last recorded region of each site.
+pub(crate) fn regions(dir: &Path) -> Result<BTreeMap<PeerId, Option<String>>, Failure> {
+    let parse = |line: &str| {
+        let (site, region) = line.split_once(char::is_whitespace)?;
+        Some((site.parse().ok()?, Some(region.trim().to_owned()).filter(|it| it != ALL_HUBS)))
+    };
+    Ok(read(&dir.join(SITE_REGIONS), "site with its region", parse)?.into_iter().collect())
+}
+
 /// A line of a file of invitations.
-pub(super) fn with_name(line: &str, name: Option<&str>) -> String {
+pub(crate) fn with_name(line: &str, name: Option<&str>) -> String {
     name.map_or(line.to_owned(), |name| format!("{line} {name}"))
 }
 

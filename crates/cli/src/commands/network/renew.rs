@@ -85,18 +85,18 @@ pub(super) fn run(options: &RenewOptions, output: &mut Output) -> Result<(), Fai
     }
     let plural = if renewed.len() == 1 { "" } else { "s" };
     tell(format_args!(
-        "renewed {} invitation{plural}: copy the result to the file `renewals` in the data directory of each hub",
+        "renewed {} invitation{plural}: hand the result to any hub with `enroute fleet apply`",
         renewed.len()
     ));
     Ok(())
 }
 
-fn is_named(issued: &Issued, name: &str) -> bool {
+pub(crate) fn is_named(issued: &Issued, name: &str) -> bool {
     issued.name.as_deref() == Some(name) || issued.invitation.peer.to_string() == name
 }
 
 /// Fails unless this key can renew an invitation now.
-fn check(issued: &Issued, now: u64, key: &Keypair) -> Result<(), Failure> {
+pub(crate) fn check(issued: &Issued, now: u64, key: &Keypair) -> Result<(), Failure> {
     let earlier = &issued.invitation;
     if earlier.network != key.public().to_peer_id() {
         return Err(Failure::new(format!("{} is invited to another network, {}", label(issued), earlier.network))
@@ -109,12 +109,12 @@ fn check(issued: &Issued, now: u64, key: &Keypair) -> Result<(), Failure> {
     Ok(())
 }
 
-fn renew(earlier: &Invitation, days: Option<u32>, now: u64) -> Invitation {
+pub(crate) fn renew(earlier: &Invitation, days: Option<u32>, now: u64) -> Invitation {
     let length = days.map_or(earlier.until.saturating_sub(earlier.since), |days| u64::from(days) * DAY);
     Invitation { since: now, until: now.saturating_add(length).max(earlier.until), ..earlier.clone() }
 }
 
-fn label(issued: &Issued) -> String {
+pub(crate) fn label(issued: &Issued) -> String {
     issued.name.as_deref().map_or_else(|| issued.invitation.peer.to_string(), |name| printable(name).to_string())
 }
 

@@ -1,4 +1,4 @@
-//! `enroute fleet init` and `enroute fleet add-hub`: the network key and the hubs.
+//! `enroute fleet init`, `add-hub` and `remove-hub`: the network key and the hubs.
 
 use super::files::{NewFiles, check_absent};
 use super::regions::{self, RegionOption};
@@ -56,6 +56,15 @@ pub(crate) struct AddOptions {
     /// Write below `hubs` in this directory [default: the working directory]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
+    #[command(flatten)]
+    key: NetworkKey,
+}
+
+#[derive(Args)]
+pub(crate) struct RemoveOptions {
+    /// The public address of the hub, as HOST:PORT
+    #[arg(value_name = "HUB", value_parser = HubAddress::parse)]
+    hub: HubAddress,
     #[command(flatten)]
     key: NetworkKey,
 }
@@ -230,15 +239,9 @@ pub(super) fn add(options: &AddOptions) -> Result<(), Failure> {
     tell(format_args!("copy the hub's directory to its machine, and run `enroute run --config DIR/{CONFIG_FILE}`"));
     if dialled == fleet.hubs {
         tell(format_args!("then add its IP address to the host name that the sites dial, {}", dialled.join(", ")));
-    } else {
-        warn_of_unaware("existing sites", &dialled);
     }
-    if let Some(region) = region {
-        match fleet.regions.hubs_of(region)? {
-            [] | [_] => fleet.regions.warn_if_alone(&options.hub),
-            [earlier @ .., _] => warn_of_unaware(&format!("existing sites of the region '{region}'"), earlier),
-        }
-    }
+    tell("to move existing sites onto it, apply the orders of `enroute fleet update --all --balance`");
+    fleet.regions.warn_if_alone(&options.hub);
     if !revocations.is_empty() {
         tell(format_args!(
             "the hub will spread every revocation in {} to the fleet, even one that you have not published",
@@ -248,13 +251,24 @@ pub(super) fn add(options: &AddOptions) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Warns that these sites do not know of a new hub.
-fn warn_of_unaware(sites: &str, dialled: &[String]) {
-    tell(format_args!(
-        "warning: {sites} dial only {}. They find the new hub if one of these is a host name with its port, and you \
-         add its IP address to that name. Otherwise change their setting `leaf`",
-        dialled.join(", ")
-    ));
+pub(super) fn remove(RemoveOptions { hub, key }: &RemoveOptions) -> Result<(), Failure> {
+    let mut fleet = Fleet::read(key.dir())?;
+    let is_removed = |address: &String| HubAddress::parse(address).is_ok_and(|it| it == *hub);
+    match fleet.hub_addresses() {
+        all if !all.iter().any(is_removed) => {
+            return Err(Failure::usage(format!("the fleet has no hub at {hub}"))
+                .hint(format!("its hubs are: {}", all.join(", "))));
+        }
+        [_] => return Err(Failure::usage(format!("{hub} is the last hub")).hint("add another one first")),
+        _ => {}
+    }
+    fleet.addresses.as_mut().unwrap_or(&mut fleet.hubs).retain(|it| !is_removed(it));
+    fleet.regions.retain(|it| !is_removed(it));
+    let mut files = NewFiles::default();
+    files.update(&key.dir().join(FLEET_FILE), &fleet.text())?;
+    files.keep()?;
+    tell("to move the sites away from it, apply the orders of `enroute fleet update --all --balance`");
+    Ok(())
 }
 
 /// The name after those of all hubs so far, including revoked ones.

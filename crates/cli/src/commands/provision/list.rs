@@ -1,7 +1,10 @@
-//! The names of new sites, from the command line or from a list.
+//! The names of sites, from the command line or from a list.
 
+use crate::failure::Failure;
+use crate::input::read_text;
 use crate::values;
 use enroute_node::PeerId;
+use std::path::Path;
 
 /// A broker's display name has the same limit.
 const MAX_NAME_CHARS: usize = 64;
@@ -30,6 +33,16 @@ pub(super) fn name(text: &str) -> Result<String, String> {
         return Err(format!("the name {name:?} is longer than {MAX_NAME_CHARS} characters"));
     }
     Ok(name.to_owned())
+}
+
+/// Reads a list of sites from a file, or from standard input for `-`. It has at least one site.
+pub(super) fn read(file: &Path) -> Result<Vec<Site>, Failure> {
+    let source = if file == Path::new("-") { "standard input".into() } else { file.display().to_string() };
+    match parse(&read_text(file)?) {
+        Ok(sites) if sites.is_empty() => Err(Failure::new(format!("{source} lists no sites"))),
+        Ok(sites) => Ok(sites),
+        Err(error) => Err(Failure::new(format!("in {source}, {error}"))),
+    }
 }
 
 /// Parses a list with one site per line: its name, and optionally its peer id. A `#` at the start of a line or of a

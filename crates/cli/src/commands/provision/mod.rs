@@ -9,6 +9,7 @@ mod list;
 mod migrate;
 mod regions;
 mod sites;
+mod update;
 
 pub(super) use clients::report_token;
 
@@ -39,6 +40,10 @@ pub(crate) enum ProvisionCommand {
     Add(Box<sites::Options>),
     /// Write the directory of a further hub, which joins the others and copies their archive
     AddHub(hubs::AddOptions),
+    /// Take a hub's address out of the lists that `fleet add` and `fleet update` give to sites
+    RemoveHub(hubs::RemoveOptions),
+    /// Sign new rights or a new list of hubs for sites. Prints the orders for `enroute fleet apply`
+    Update(Box<update::Options>),
     /// Write a new key, invitation and token for the operator or the backend, after `network revoke` of the old ones
     ReplaceClient(clients::Options),
 }
@@ -48,6 +53,8 @@ pub(crate) fn run(command: &ProvisionCommand) -> Result<(), Failure> {
         ProvisionCommand::Init(options) => hubs::run(options),
         ProvisionCommand::Add(options) => sites::run(options),
         ProvisionCommand::AddHub(options) => hubs::add(options),
+        ProvisionCommand::RemoveHub(options) => hubs::remove(options),
+        ProvisionCommand::Update(options) => update::run(options),
         ProvisionCommand::ReplaceClient(options) => clients::replace(options),
     }
 }

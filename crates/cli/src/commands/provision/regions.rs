@@ -68,6 +68,14 @@ impl Regions {
         self.0.entry(region.to_owned()).or_default().push(hub);
     }
 
+    /// Keeps only these hubs, and the regions that still have one.
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&String) -> bool) {
+        self.0.retain(|_, hubs| {
+            hubs.retain(&is_kept);
+            !hubs.is_empty()
+        });
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

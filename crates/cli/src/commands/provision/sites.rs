@@ -11,7 +11,6 @@ use crate::clock::unix_seconds;
 use crate::commands::network::{NetworkKey, records};
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
-use crate::input::read_text;
 use crate::output::tell;
 use crate::table::printable;
 use crate::values;
@@ -24,6 +23,8 @@ use std::path::{Path, PathBuf};
 
 /// The filter for the MQTT topics `NAME/#`.
 const OWN_TOPICS: &str = "topic.l1 = :site";
+/// The team that the hubs' access rules give all topics.
+const BACKEND_TEAM: &str = "backend";
 const MIN_MEMORY_MIB: u64 = 32;
 const MIN_DISK_MIB: u64 = 8;
 
@@ -41,6 +42,9 @@ pub(crate) struct Options {
     /// Let the sites dial only the hubs of this region [default: all hubs, or their host name]
     #[arg(long, value_name = "NAME", value_parser = regions::name)]
     region: Option<String>,
+    /// Write a leaf for the backend instead, with all topics and an ordinary link. Its subscriptions survive any hub
+    #[arg(long, conflicts_with_all = ["publish", "subscribe"])]
+    backend: bool,
     /// The events that may leave a site. The parameter :site is its name
     #[arg(long, value_name = "FILTER", default_value = OWN_TOPICS)]
     publish: String,
@@ -88,6 +92,9 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
     let members = sites.iter().map(|site| options.write(site, parent.join(&site.name), &fleet, &key, &mut files));
     let members = members.collect::<Result<Vec<_>, _>>()?;
     record(&members, options.key.dir())?;
+    if !fleet.regions.is_empty() {
+        records::add_regions(options.key.dir(), members.iter().map(|it| it.peer), options.region.as_deref())?;
+    }
     files.keep()?;
 
     print_members(&members)?;
@@ -109,12 +116,7 @@ impl Options {
             }
             return Ok(self.names.iter().map(|name| Site { name: name.clone(), peer: self.peer }).collect());
         };
-        let source = if file == Path::new("-") { "standard input".into() } else { file.display().to_string() };
-        match list::parse(&read_text(file)?) {
-            Ok(sites) if sites.is_empty() => Err(Failure::new(format!("{source} lists no sites"))),
-            Ok(sites) => Ok(sites),
-            Err(error) => Err(Failure::new(format!("in {source}, {error}"))),
-        }
+        list::read(file)
     }
 
     fn warn_of_filters(&self, site: &str) {
@@ -152,13 +154,16 @@ impl Options {
     ) -> Result<Member, Failure> {
         let hubs = self.region.as_ref().map_or(Ok(&fleet.hubs[..]), |region| fleet.regions.hubs_of(region))?;
         let parameters = Parameters::one("site", &site.name);
-        let (publish, subscribe) = (parameters.parse(&self.publish)?, parameters.parse(&self.subscribe)?);
-        let [shown_publish, shown_subscribe] = [&publish, &subscribe].map(|filter| printable(&filter.to_string()));
+        let right = |text: &str| (!self.backend).then(|| parameters.parse(text)).transpose();
+        let (publish, subscribe) = (right(&self.publish)?, right(&self.subscribe)?);
+        let [shown_publish, shown_subscribe] =
+            [&publish, &subscribe].map(|filter| filter.as_ref().map_or("all".into(), |it| printable(&it.to_string())));
         files.directory(&directory)?;
         let peer = site.peer.map_or_else(|| files.identity(&directory.join(DATA_DIR)), Ok)?;
         let mut invitation = Invitation::new(key, peer, Invited::Leaf, unix_seconds(), self.days);
-        invitation.team = Some(SITES_TEAM.to_owned());
-        (invitation.publish, invitation.subscribe) = (Some(publish), Some(subscribe));
+        invitation.team = Some(if self.backend { BACKEND_TEAM } else { SITES_TEAM }.to_owned());
+        invitation.publish = publish;
+        invitation.subscribe = subscribe;
         let member = Member::invite(&site.name, directory, &invitation, key)?;
 
         // A site whose hub is on loopback shares that hub's machine.
@@ -169,6 +174,7 @@ impl Options {
             include_str!("site.toml.in"),
             name = site.name,
             hubs = toml::Value::from(hubs.to_vec()),
+            link_profile = if self.backend { "standard" } else { "metered" },
             listen = local.native,
             publish = shown_publish,
             subscribe = shown_subscribe,

@@ -9,7 +9,7 @@ mod summary;
 mod tables;
 
 use crate::connection::BrokerOption;
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use crate::output::Output;
 use crate::runtime::current_thread;
 use crate::table::count;
@@ -32,6 +32,10 @@ pub(crate) struct Options {
     #[cfg(feature = "gateway")]
     #[command(flatten)]
     site: super::site::SiteOptions,
+    /// Show the status of this connected site instead, which its hub fetches over the uplink
+    #[arg(long, value_name = "SITE", conflicts_with = "devices")]
+    #[cfg_attr(feature = "gateway", arg(conflicts_with_all = ["site", "http"]))]
+    at: Option<String>,
     /// Also show internal clients, routes, filter statistics, diagnostic counters and every row of each table
     #[arg(long, conflicts_with = "json")]
     details: bool,
@@ -59,7 +63,10 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
             client.close().await;
             return listed;
         }
-        let json = client.status_json().await.map_err(no_status)?;
+        let json = match &options.at {
+            Some(site) => client.site_status_json(site).await.context(format!("cannot get the status of '{site}'"))?,
+            None => client.status_json().await.map_err(no_status)?,
+        };
         client.close().await;
         print(&json, options)
     })

@@ -118,6 +118,10 @@ fn add_counters(lines: &mut Lines, report: &StatusReport) {
     lines.counter("received", counters.arrived, "");
     lines.counter("delivered", counters.delivered, "");
     lines.counter("forwarded", counters.forwarded, "");
+    let topics = report.extension.iter().flat_map(|it| &it.local_topics).map(|topic| printable(topic));
+    let topics = Some(topics.collect::<Vec<_>>().join(", ")).filter(|it| !it.is_empty());
+    let topics = topics.map(|it| format!("; last topics: {it}")).unwrap_or_default();
+    lines.counter("kept local", extension.kept_local, &format!("(the invitation does not let them leave{topics})"));
     lines.counter("dead letters", counters.given_up, "");
     lines.counter("hidden values", extension.with_hidden_values, "(events with a field that filters cannot see)");
     lines.counter("keys evicted", extension.idempotency_keys_evicted, "(idempotency keys that were forgotten early)");

@@ -75,6 +75,7 @@ impl Health {
         "log_unwritable",
         "memory_full",
         "memory_low",
+        "new_hubs_unreachable",
         "no_uplink",
         "not_rejoined",
         "open_file_limit",

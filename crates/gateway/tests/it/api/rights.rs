@@ -225,6 +225,7 @@ async fn a_user_for_monitoring_reads_all_reports_and_changes_nothing() {
             "POST /v1/topics/a",
             "POST /v1/requests",
             "POST /v1/fleet/a/retire",
+            "GET /v1/fleet/a/status",
             "PUT /v1/sets/bob:2",
             "GET /v1/events?filter=TRUE",
             "GET /v1/live?filter=TRUE&key=n",

@@ -71,7 +71,9 @@ async fn under_an_acl_file_only_readers_of_statistics_see_the_devices_of_others(
             assert_eq!((response.status, response.body.contains("pump-7")), (200, is_shown), "{path}{query}");
         }
     }
-    for request in ["GET /v1/fleet?token=bob", "POST /v1/fleet/unknown/retire?token=bob"] {
+    for request in
+        ["GET /v1/fleet?token=bob", "GET /v1/fleet/unknown/status?token=bob", "POST /v1/fleet/unknown/retire?token=bob"]
+    {
         assert_eq!(site.call(request, "", "").await.status, 403, "{request}");
     }
 }

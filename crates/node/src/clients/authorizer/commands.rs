@@ -137,10 +137,13 @@ impl ClientAuthorizer {
                 }
             }
             Command::ListFleet { .. } if self.rights.permit.owns_fleet_list() => {}
-            Command::RetireBroker { .. } => {
+            Command::RetireBroker { .. }
+            | Command::SiteStatus { .. }
+            | Command::ApplyOrders(_)
+            | Command::AcceptLosses { .. } => {
                 self.require(Right::Operate)?;
                 if !self.rights.permit.is_unrestricted_admin() {
-                    let message = "a client whose invitation has filters may not retire brokers";
+                    let message = "a client whose invitation has filters may not operate the fleet or its tables";
                     return Err(enroute_types::RejectionKind::NotOwner.refusal(message));
                 }
             }

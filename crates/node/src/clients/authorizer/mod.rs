@@ -14,6 +14,7 @@ use crate::endpoints::client::ClientEntry;
 use crate::queues::outbox::INTERNAL_REQUEST;
 use crate::security::access::{Principal, Rights};
 use enroute_filter::{Event, Filter};
+use enroute_types::attribute::is_about_fleet;
 use enroute_types::{Command, Denial, Purpose, Refusal, RejectionKind, Reply, RequestId, Right};
 use enroute_wire::ServerFrame;
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub(crate) struct ClientAuthorizer {
     context: Arc<ClientContext>,
     entry: Arc<ClientEntry>,
     pub(crate) rights: Rights,
+    /// Whether the client may not publish the states of sites and their orders, whatever its rights are.
+    is_barred_from_fleet: bool,
     /// The number of this client's events that can never leave the broker.
     stranded: u64,
     subscriptions: SubscriptionTable,
@@ -56,6 +59,7 @@ impl ClientAuthorizer {
         ClientAuthorizer {
             context: context.clone(),
             entry: entry.clone(),
+            is_barred_from_fleet: context.admission.network().is_some() && rights.principal != Principal::Fleet,
             rights,
             stranded: 0,
             subscriptions: SubscriptionTable::default(),
@@ -78,6 +82,11 @@ impl ClientAuthorizer {
         if let Err(denial) = self.rights.permit.publish(event) {
             self.context.access.audit.denied(&denial, self.entry.id.0, Some(event), None);
             self.refuse(request, Refusal::NotPermitted(denial.into()));
+            return false;
+        }
+        if self.is_barred_from_fleet && is_about_fleet(event) {
+            let message = "only the hubs publish to the topics below $fleet; `enroute fleet apply` hands them orders";
+            self.refuse(request, RejectionKind::NotOwner.refusal(message));
             return false;
         }
         if let Some(refusal) = &self.lost_producer

@@ -11,6 +11,7 @@ use enroute_broker::{
     Bound, event_of, forbidden_as_gap, group_event_of, is_about_request, is_revocation, without_event, without_retained,
 };
 use enroute_filter::{Event, Filter, Limits};
+use enroute_types::attribute::is_about_fleet;
 use enroute_types::{EventFrame, Right};
 use parking_lot::{Mutex, MutexGuard};
 use std::borrow::Cow;
@@ -30,11 +31,15 @@ pub(crate) struct LeafGate {
     ignored_team: Option<String>,
     /// The filters of the leaf's invitation, with their guards.
     bound: Option<Arc<Bound>>,
+    /// Whether the events of an unrestricted leaf are checked too, because this hub relies on the fleet's topics.
+    guards_fleet: bool,
     state: Mutex<LeafState>,
 }
 
 struct LeafState {
     rights: Rights,
+    /// Whether the leaf has been a hub, and still has that invitation.
+    is_former_hub: bool,
     /// The [permits](Rights::permits_for_events) under the current rules.
     permits: Vec<Permit>,
     /// Whether the leaf has neither right under the current rules, so that its link is about to close.
@@ -42,6 +47,19 @@ struct LeafState {
     /// Whether the warning about withheld events has been logged under the current rules.
     has_warned: bool,
     returnable: ReturnableEvents,
+}
+
+impl LeafState {
+    /// A former hub that no rule lists keeps the rights of a core broker, so that it can hand its events over.
+    fn apply_rules(&mut self) {
+        let permit = &self.rights.permit;
+        self.permits = match self.is_former_hub && permit.rule().is_none() {
+            true => vec![permit.rules.permit_for(&Principal::Own)],
+            false => self.rights.permits_for_events(),
+        };
+        self.is_shut_out = !has_any_right(&self.permits);
+        self.has_warned = false;
+    }
 }
 
 /// Fingerprints of the group events sent to the leaf. Returning one of them is not publishing, so it needs no right.
@@ -77,11 +95,27 @@ impl LeafGate {
         let filters = invitation.and_then(Invitation::filters);
         let rights = Rights::new(access.subscribe(), Principal::Peer(peer_id, team), filters);
         let bound = invitation.and_then(Invitation::bound);
-        let permits = rights.permits_for_events();
-        let is_shut_out = !has_any_right(&permits);
-        let state =
-            LeafState { rights, permits, is_shut_out, has_warned: false, returnable: ReturnableEvents::default() };
-        LeafGate { access, limits, ignored_team, bound, state: Mutex::new(state) }
+        let mut state = LeafState {
+            rights,
+            is_former_hub: false,
+            permits: Vec::new(),
+            is_shut_out: true,
+            has_warned: false,
+            returnable: ReturnableEvents::default(),
+        };
+        state.apply_rules();
+        LeafGate { access, limits, ignored_team, bound, guards_fleet: false, state: Mutex::new(state) }
+    }
+
+    /// Sets whether the leaf is a former hub, and whether this hub publishes the states of sites.
+    pub(crate) fn with_roles(mut self, is_former_hub: bool, guards_fleet: bool) -> LeafGate {
+        self.guards_fleet = guards_fleet;
+        if is_former_hub {
+            let state = self.state.get_mut();
+            state.is_former_hub = true;
+            state.apply_rules();
+        }
+        self
     }
 
     /// Checks whether the leaf may be linked under the current rules, and warns of those that have no effect on it.
@@ -138,7 +172,7 @@ impl LeafGate {
     /// Removes the events that the leaf may not publish from a batch. If the leaf is over its rate, it returns the time
     /// until which reading must pause. `link` identifies the leaf in the audit log.
     pub(crate) fn filter_inbound(&self, batch: &mut Vec<EventFrame>, link: u64) -> Option<Instant> {
-        if self.is_unrestricted() {
+        if self.is_unrestricted() && !self.guards_fleet {
             return None;
         }
         // The lock is taken for each frame, because the event loop needs it for the other direction.
@@ -150,7 +184,10 @@ impl LeafGate {
         let Some(event) = self.event_in(frame) else { return !self.current().is_shut_out };
         let mut state = self.current();
         state.rights.rate_limiter.published += 1;
-        let Err(denial) = state.permits.iter().try_for_each(|it| it.publish(&event)) else { return true };
+        let denial = state.permits.iter().find_map(|it| it.publish(&event).err());
+        if denial.is_none() && !(self.guards_fleet && is_about_fleet(&event)) {
+            return true;
+        }
         if self.fingerprint(frame, &state).is_some_and(|fingerprint| state.returnable.remove(fingerprint)) {
             return true;
         }
@@ -159,7 +196,9 @@ impl LeafGate {
         }
         // A leaf also offers the retained messages that it has only read, so this is no violation.
         let rest = without_retained(&frame.event).or_else(|| {
-            self.access.audit.denied(&denial, link, Some(&event), None);
+            if let Some(denial) = &denial {
+                self.access.audit.denied(denial, link, Some(&event), None);
+            }
             forbidden_as_gap(&frame.event)
         });
         rest.map(|rest| frame.event = rest).is_some()
@@ -216,9 +255,7 @@ impl LeafGate {
     fn current(&self) -> MutexGuard<'_, LeafState> {
         let mut state = self.state.lock();
         if state.rights.refresh() {
-            state.permits = state.rights.permits_for_events();
-            state.is_shut_out = !has_any_right(&state.permits);
-            state.has_warned = false;
+            state.apply_rules();
         }
         state
     }

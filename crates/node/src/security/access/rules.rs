@@ -153,6 +153,8 @@ fn intersect(one: &Filter, other: &Filter) -> Result<Filter, LimitExceeded> {
 pub(crate) enum Principal {
     /// The program that embeds the node. No rule applies to it.
     Own,
+    /// The hub's own client for the states of sites and their orders. No other may publish those.
+    Fleet,
     /// A remote peer's id, and its team if it has one.
     Peer(String, Option<String>),
     /// A user of the gateway, or `None` for an anonymous one.
@@ -167,7 +169,7 @@ impl Principal {
 
     fn names(&self) -> Vec<String> {
         match self {
-            Principal::Own => Vec::new(),
+            Principal::Own | Principal::Fleet => Vec::new(),
             Principal::Peer(peer_id, team) => {
                 [peer_id.clone()].into_iter().chain(team.iter().map(|team| format!("{TEAM_PREFIX}{team}"))).collect()
             }
@@ -250,7 +252,7 @@ impl AccessRules {
     pub(crate) fn permit_for(&self, principal: &Principal) -> Permit {
         let mut permit = self.permit(&principal.names());
         match principal {
-            Principal::Own => permit.is_unrestricted = true,
+            Principal::Own | Principal::Fleet => permit.is_unrestricted = true,
             Principal::User(user) => permit.sessions = Some(SessionName::prefix_of(user.as_deref()).into()),
             Principal::Peer(..) => {}
         }

@@ -26,7 +26,7 @@ const DEADLINE: Duration = Duration::from_secs(90);
 
 /// Each of these ports is replaced by a reserved one, in commands, files and output. Variables replace the default port
 /// of brokers and clients, but a page must spell out the port of a gateway.
-const PORTS: [&str; 6] = ["7440", "7441", "7442", "7480", "1883", "1884"];
+const PORTS: [&str; 7] = ["7440", "7441", "7442", "7480", "1883", "1884", "1885"];
 
 /// These commands change nothing, and report a state that settles a moment after its cause. A reader is slow enough
 /// not to notice that, and the test repeats them until they print what the page shows.

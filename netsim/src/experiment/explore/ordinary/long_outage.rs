@@ -157,7 +157,7 @@ impl Draft {
             return self.steps.extend([Step::HealAll, Step::RestartAll]);
         };
         let (wait, client) = (Step::Wait { ms: RECOVERY_MS, us: 0 }, client(&self.brokers[0], 0).name);
-        let retire = Step::Retire { client, broker: broker.clone() };
+        let retire = Step::Retire { client, broker: broker.clone(), force: true };
         self.steps.extend([wait, Step::Crash { broker }, Step::HealAll, SETTLE, retire]);
     }
 }

@@ -90,7 +90,7 @@ impl Interests {
         let mut sent = SentCopies::default();
         let decision = self.decide_upstream(event, cx);
         if decision == Upstream::Forbidden {
-            cx.counters.quenched += 1;
+            cx.note_local_event(event);
             return sent;
         }
         let Some(uplink) = &mut self.uplink else { return sent };

@@ -54,6 +54,8 @@ struct Entry {
     state: State,
     /// Whether it has been linked or has failed once.
     tried: bool,
+    /// Whether it has been dialled since the last link, or since all uplinks that were due have had their turns.
+    has_had_turn: bool,
     /// Whether a dial has become a link.
     reached: bool,
     failures: u32,
@@ -105,6 +107,7 @@ impl Peers {
             peer,
             state,
             tried: false,
+            has_had_turn: false,
             reached: false,
             failures: 0,
             refusals: 0,
@@ -115,6 +118,22 @@ impl Peers {
             last_error: None,
         };
         self.entries.insert(self.next_entry - 1, entry);
+    }
+
+    /// Replaces a leaf's uplinks. All are due now, and those that stay remember their brokers.
+    pub(crate) fn set_uplinks(&mut self, addresses: Vec<Multiaddr>, now: Instant) {
+        let earlier = std::mem::take(&mut self.entries);
+        self.dials.clear();
+        for address in addresses {
+            self.add(address, now);
+        }
+        for old in earlier.into_values() {
+            if let Some(entry) = self.entries.values_mut().find(|entry| entry.address == old.address) {
+                entry.peer = old.peer;
+                entry.answered = old.answered;
+                entry.replicas = old.replicas;
+            }
+        }
     }
 
     /// Adds an address that mDNS has found.
@@ -167,21 +186,29 @@ impl Peers {
     /// Returns the entries to dial now, and marks them as busy. Report each dial with [`Peers::dialling`] or
     /// [`Peers::failed`].
     pub(crate) fn take_due(&mut self, now: Instant) -> Vec<(usize, Multiaddr)> {
-        let mut due = Vec::new();
         if self.has_enough() {
-            return due;
+            return Vec::new();
         }
-        for (&index, entry) in &mut self.entries {
-            let linked = entry.peer.is_some_and(|peer| self.links.contains_key(&peer));
-            if !linked && matches!(entry.state, State::Waiting(at) if at <= now) {
-                entry.state = State::Busy;
-                due.push((index, entry.address.clone()));
-                if self.one_is_enough {
-                    break;
-                }
-            }
+        let is_due = |entry: &Entry| {
+            !entry.peer.is_some_and(|peer| self.links.contains_key(&peer))
+                && matches!(entry.state, State::Waiting(at) if at <= now)
+        };
+        // A silent uplink takes longer to fail than the others wait, so without turns the first two could starve a third.
+        let turns = Vec::from_iter(self.entries.values().filter(|entry| is_due(entry)).map(|entry| entry.has_had_turn));
+        if self.one_is_enough && !turns.is_empty() && !turns.contains(&false) {
+            self.entries.values_mut().for_each(|entry| entry.has_had_turn = false);
         }
-        due
+        let mut due = Vec::from_iter(self.entries.iter_mut().filter(|(_, entry)| is_due(entry)));
+        if self.one_is_enough {
+            due.retain(|(_, entry)| !entry.has_had_turn);
+            due.truncate(1);
+        }
+        let take = |(index, entry): (&usize, &mut Entry)| {
+            entry.state = State::Busy;
+            entry.has_had_turn = true;
+            (*index, entry.address.clone())
+        };
+        due.into_iter().map(take).collect()
     }
 
     /// Like [`Peers::take_due`], for an uplink that may lead to another broker than the linked `hub`. They take turns.
@@ -297,6 +324,7 @@ impl Peers {
     /// Records that a dial has brought a later invitation. Earlier refusals say nothing about that one.
     pub(crate) fn renewed(&mut self, dialled: usize, now: Instant) {
         for (&index, entry) in &mut self.entries {
+            entry.has_had_turn = false;
             if std::mem::take(&mut entry.refusals) > 0 || index == dialled {
                 entry.state = State::Waiting(now);
             }
@@ -352,6 +380,7 @@ impl Peers {
     /// Records a new link, whichever side dialled.
     pub(crate) fn link_up(&mut self, peer: PeerId) {
         *self.links.entry(peer).or_default() += 1;
+        self.entries.values_mut().for_each(|entry| entry.has_had_turn = false);
         for entry in self.entries.values_mut().filter(|entry| entry.peer == Some(peer)) {
             entry.tried = true;
             entry.last_error = None;
@@ -434,192 +463,4 @@ pub(crate) fn backoff(first: Duration, last: Duration, failures: u32, jitter: f6
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn address(port: u16) -> Multiaddr {
-        format!("/ip4/127.0.0.1/tcp/{port}").parse().unwrap()
-    }
-
-    #[test]
-    fn retries_are_spaced_out_and_bounded() {
-        let mut before = Duration::ZERO;
-        for failures in 0..40 {
-            let [least, most] =
-                [0.0, 1.0].map(|jitter| backoff(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY, failures, jitter));
-            assert!(least * 2 == most && most <= MAX_RETRY_DELAY && most >= before, "{failures}: {least:?} {most:?}");
-            before = most;
-        }
-        assert_eq!(before, MAX_RETRY_DELAY);
-    }
-
-    #[test]
-    fn an_entry_is_dialled_once_and_again_only_after_a_failure() {
-        let now = Instant::now();
-        let mut peers = Peers::default();
-        peers.add(address(1), now);
-        peers.add(address(1), now);
-        assert_eq!(peers.take_due(now).len(), 1);
-        assert!(peers.take_due(now).is_empty() && !peers.all_tried() && peers.next_due().is_none());
-        peers.failed(0, "refused".into(), now, 1.0);
-        assert!(peers.all_tried() && peers.take_due(now).is_empty());
-        assert_eq!(peers.next_due(), Some(now + INITIAL_RETRY_DELAY));
-        assert_eq!(peers.take_due(now + INITIAL_RETRY_DELAY).len(), 1);
-    }
-
-    #[test]
-    fn a_full_peer_is_retried_late() {
-        let now = Instant::now();
-        let mut peers = Peers::default();
-        peers.add(address(1), now);
-        peers.take_due(now);
-        peers.full(0, "it has its 8 links".into(), now, 1.0);
-        assert!(peers.all_tried());
-        assert_eq!(peers.next_due(), Some(now + FULL_PEER_RETRY_DELAY));
-        assert_eq!(peers.full_addresses(), [address(1).to_string()]);
-        peers.failed(0, "refused".into(), now, 1.0);
-        assert!(peers.full_addresses().is_empty());
-    }
-
-    #[test]
-    fn refusals_on_a_metered_link_delay_only_that_uplink_by_minutes() {
-        let (mut now, mut uplinks) = (Instant::now(), Peers::uplinks());
-        uplinks.add(address(1), now);
-        for minutes in [1, 2, 4, 8, 16, 30, 30] {
-            assert_eq!(uplinks.take_due(now).len(), 1);
-            uplinks.refused_on_metered_link(0, "expired".into(), now, 1.0);
-            now += Duration::from_mins(minutes);
-            assert_eq!((uplinks.next_due(), uplinks.all_tried()), (Some(now), true));
-        }
-        now -= Duration::from_mins(10);
-        uplinks.note_suspend(Duration::from_mins(4), now);
-        assert_eq!((uplinks.next_due(), uplinks.waits_after_refusal()), (Some(now + Duration::from_mins(6)), true));
-        uplinks.add(address(2), now);
-        assert_eq!(uplinks.take_due(now), [(1, address(2))]);
-        uplinks.renewed(1, now);
-        assert_eq!(uplinks.take_due(now), [(0, address(1))], "the preferred uplink may accept the renewal");
-        uplinks.refused_on_metered_link(0, "no rule".into(), now, 1.0);
-        assert_eq!(uplinks.entries[&0].state, State::Waiting(now + INITIAL_REFUSAL_RETRY_DELAY));
-    }
-
-    #[test]
-    fn a_linked_peer_is_not_dialled() {
-        let now = Instant::now();
-        let peer = PeerId::random();
-        let mut peers = Peers::default();
-        peers.add(address(1).with(Protocol::P2p(peer)), now);
-        peers.link_up(peer);
-        peers.link_up(peer);
-        assert!(peers.take_due(now).is_empty() && peers.next_due().is_none() && peers.all_tried());
-        assert!(!peers.link_down(peer, LinkLoss::Stable, "lost", now, 1.0));
-        assert!(peers.take_due(now + MAX_RETRY_DELAY).is_empty());
-        assert!(peers.link_down(peer, LinkLoss::Stable, "lost", now, 1.0));
-        assert_eq!(peers.take_due(now + INITIAL_RETRY_DELAY).len(), 1);
-    }
-
-    #[test]
-    fn an_address_without_a_peer_id_learns_it() {
-        let now = Instant::now();
-        let peer = PeerId::random();
-        let mut peers = Peers::default();
-        peers.add(address(1), now);
-        assert_eq!(peers.take_due(now), [(0, address(1))]);
-        peers.reached(0, peer, now);
-        peers.link_up(peer);
-        assert!(peers.take_due(now + MAX_RETRY_DELAY).is_empty());
-        peers.link_down(peer, LinkLoss::Stable, "lost", now, 0.0);
-        assert_eq!(peers.take_due(now + MAX_RETRY_DELAY), [(0, address(1))], "another broker may have the address now");
-    }
-
-    #[test]
-    fn uplinks_are_dialled_one_at_a_time_in_order() {
-        let now = Instant::now();
-        let (first, second) = (PeerId::random(), PeerId::random());
-        let mut uplinks = Peers::uplinks();
-        uplinks.add(address(1), now);
-        uplinks.add(address(2), now);
-        assert_eq!(uplinks.take_due(now), [(0, address(1))]);
-        assert!(uplinks.take_due(now).is_empty() && uplinks.next_due().is_none(), "the first may be reached yet");
-        uplinks.failed(0, "refused".into(), now, 1.0);
-        assert!(!uplinks.all_tried());
-        assert_eq!(uplinks.take_due(now), [(1, address(2))]);
-        uplinks.reached(1, second, now);
-        uplinks.link_up(second);
-        let later = now + MAX_RETRY_DELAY;
-        assert!(uplinks.all_tried() && uplinks.take_due(later).is_empty() && uplinks.next_due().is_none());
-        uplinks.link_down(second, LinkLoss::Stable, "lost", later, 1.0);
-        assert_eq!(uplinks.take_due(later), [(0, address(1))], "the other one is tried at once");
-        uplinks.reached(0, first, later);
-        uplinks.link_up(first);
-        assert!(uplinks.take_due(later + MAX_RETRY_DELAY).is_empty());
-    }
-
-    #[test]
-    fn short_lived_links_increase_the_backoff() {
-        for mut peers in [Peers::default(), Peers::uplinks()] {
-            let mut now = Instant::now();
-            let peer = PeerId::random();
-            peers.add(address(1), now);
-            let mut link = |loss, now| {
-                assert_eq!(peers.take_due(now).len(), 1);
-                peers.reached(0, peer, now);
-                peers.link_up(peer);
-                peers.link_down(peer, loss, "no path to a core broker", now, 1.0);
-                peers.next_due().unwrap() - now
-            };
-            for wait in [1, 2, 4, 8].map(|times| INITIAL_RETRY_DELAY * times) {
-                assert_eq!(link(LinkLoss::Brief, now), wait);
-                now += wait;
-            }
-            assert_eq!(link(LinkLoss::IdentityConflict, now), IDENTITY_CONFLICT_RETRY_DELAY);
-            now += IDENTITY_CONFLICT_RETRY_DELAY;
-            assert_eq!(link(LinkLoss::Stable, now), INITIAL_RETRY_DELAY, "it has proven itself");
-            now += INITIAL_RETRY_DELAY;
-            assert_eq!(link(LinkLoss::Brief, now), INITIAL_RETRY_DELAY);
-        }
-    }
-
-    #[test]
-    fn an_address_with_the_own_peer_id_is_not_redialled() {
-        let (now, own) = (Instant::now(), PeerId::random());
-        let mut peers = Peers::default();
-        peers.add(address(1).with(Protocol::P2p(own)), now);
-        peers.take_due(now);
-        peers.reached_self(0, own, now, 1.0);
-        assert!(peers.all_tried() && peers.next_due().is_none());
-        assert!(peers.status()[0].oneself);
-    }
-
-    #[test]
-    fn a_shared_address_is_redialled_until_it_leads_to_another_broker() {
-        for mut peers in [Peers::default(), Peers::uplinks()] {
-            let mut now = Instant::now();
-            peers.add(address(1), now);
-            assert_eq!(peers.take_due(now).len(), 1);
-            for seconds in [1, 2, 4, 8, 16, 30, 30] {
-                peers.reached_self(0, PeerId::random(), now, 1.0);
-                now += Duration::from_secs(seconds);
-                assert_eq!(peers.next_due(), Some(now));
-                assert_eq!(peers.take_due(now).len(), 1);
-                assert!(peers.all_tried() && peers.status()[0].oneself, "the status is steady during a dial");
-            }
-            peers.reached(0, PeerId::random(), now);
-            assert!(!peers.status()[0].oneself);
-        }
-    }
-
-    #[test]
-    fn a_discovered_address_expires_unless_it_is_configured() {
-        let (mut peers, now) = (Peers::default(), Instant::now());
-        let all = [1, 2, 3].map(|port| format!("/ip4/192.0.2.1/tcp/{port}").parse::<Multiaddr>().unwrap());
-        peers.add(all[0].clone(), now);
-        for address in &all {
-            peers.add_discovered(address.clone(), now);
-        }
-        peers.add(all[1].clone(), now);
-        for address in &all {
-            peers.remove_discovered(address);
-        }
-        assert_eq!(Vec::from_iter(peers.take_due(now).into_iter().map(|(_, address)| address)), all[..2]);
-    }
-}
+mod tests;
