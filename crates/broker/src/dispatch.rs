@@ -9,8 +9,8 @@ use crate::broker::Broker;
 use crate::common::CleanupBudget;
 use crate::context::Timer;
 use crate::durable::{Due, Pressure};
-use crate::envelope::is_control;
 use crate::envelope::reserved::attribute::REVOCATION_PREFIX;
+use crate::envelope::{is_control, is_recoverable};
 use crate::mqtt::sessions::{Layers, PeerKind};
 use crate::overlay::interest::{DeferredAck, Network, Uplink};
 use crate::overlay::routing::{ChannelEvent, RecordUpdate, RouteChange, ScopeView};
@@ -296,7 +296,8 @@ impl Broker {
                 let event = Event::from_bytes(frame.event.clone(), &self.net.cx.config.limits);
                 event.is_ok_and(|event| event.attributes().any(|(name, _)| name.starts_with(REVOCATION_PREFIX)))
             };
-            let lost = unsent.iter().filter(|frame| !is_control(&frame.event) && !is_revocation(frame)).count();
+            let events = unsent.iter().filter(|frame| !is_control(&frame.event));
+            let lost = events.filter(|frame| !is_recoverable(frame) && !is_revocation(frame)).count();
             self.net.cx.counters.lost_with_leaf += lost as u64;
             return self.on_leaf_gone(id);
         }

@@ -7,6 +7,8 @@ use super::reserved::lookup_kind::{ANSWER, QUERY};
 use super::reserved::session_kind::{DECLINED, SEGMENT};
 use super::reserved::stream_kind::{DURABLE_FLAG, PACKED_RELIABLE};
 use crate::EventFrame;
+use enroute_filter::{Event, Limits};
+use enroute_types::attribute::{MQTT_RETAIN, is_about_fleet};
 
 /// A class of event frames whose order on a link matters. A frame may overtake those of other lanes, so a driver can
 /// keep a fresh event from waiting behind a stream's backlog.
@@ -47,7 +49,15 @@ impl Lane {
 
 /// Whether dropping a frame loses no event. Streams, sessions and lookups repeat their messages or report the failure.
 pub fn is_recoverable(frame: &EventFrame) -> bool {
-    Lane::of(frame) != Lane::Live || is_urgent(frame)
+    Lane::of(frame) != Lane::Live || is_urgent(frame) || is_fleet_message(frame)
+}
+
+/// Whether a frame has a site's state or an order for it, which the hubs' retained messages restore.
+fn is_fleet_message(frame: &EventFrame) -> bool {
+    // Every forwarded event comes here, and few have a dollar sign.
+    Event::peek_text(&frame.event).contains(&b'$')
+        && Event::from_bytes(frame.event.clone(), &Limits::default())
+            .is_ok_and(|event| is_about_fleet(&event) && event.get(MQTT_RETAIN).is_some())
 }
 
 /// Whether a frame belongs to a lookup or to the channel of stored sessions, which carries their locks. Clients wait for
@@ -65,9 +75,24 @@ mod tests {
     use crate::{BrokerId, EventId, Position};
     use bytes::Bytes;
 
-    fn lane(event: Bytes) -> Lane {
+    fn frame(event: Bytes) -> EventFrame {
         let id = EventId { origin: BrokerId(1), incarnation: 2, sequence: 3 };
-        Lane::of(&EventFrame { hop_limit: 0, destinations: Default::default(), id, event })
+        EventFrame { hop_limit: 0, destinations: Default::default(), id, event }
+    }
+
+    fn lane(event: Bytes) -> Lane {
+        Lane::of(&frame(event))
+    }
+
+    #[test]
+    fn a_dropped_state_of_a_site_is_no_loss() {
+        let recoverable = |topic: &str, flag: &str| {
+            let event = Event::builder().attribute("topic", topic).attribute(flag, true).build().unwrap();
+            is_recoverable(&frame(event.as_bytes().clone()))
+        };
+        assert!(recoverable("$fleet/1/state", MQTT_RETAIN));
+        assert!(!recoverable("$fleet/1/state", "other"));
+        assert!(!recoverable("price/$fleet", MQTT_RETAIN));
     }
 
     #[test]

@@ -123,6 +123,14 @@ impl Event {
         Event::encode(attributes, payload, limits)
     }
 
+    /// Returns the names and strings in an encoding without validating it, to rule an event out before decoding it.
+    #[inline]
+    pub fn peek_text(bytes: &[u8]) -> &[u8] {
+        let Some((header, rest)) = bytes.split_first_chunk() else { return &[] };
+        let Header { count, text, .. } = Header::read(header);
+        rest.get(count * ENTRY_BYTES..).and_then(|rest| rest.get(..text)).unwrap_or_default()
+    }
+
     /// Returns the wire encoding.
     pub fn as_bytes(&self) -> &Bytes {
         &self.bytes

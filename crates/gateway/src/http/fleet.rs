@@ -52,7 +52,14 @@ pub(super) async fn status(
     if caller.is_restricted() {
         return Err(restricted("ask"));
     }
-    Ok(json(&app.administrator(&caller).await?.site_status(&site).await?))
+    let status =
+        app.administrator(&caller).await?.site_status(&site).await.map_err(|error| match Problem::from(error) {
+            problem if problem.kind() == "home_unreachable" => {
+                problem.hint("ask the site's own hub while the site is online")
+            }
+            problem => problem,
+        })?;
+    Ok(json(&status))
 }
 
 fn restricted(action: &str) -> Problem {

@@ -83,6 +83,8 @@ pub(crate) enum LinkLoss {
     Stable,
     /// It ended soon after the handshake, so the neighbour may have refused it.
     Brief,
+    /// This leaf closed it to present new rights.
+    Renewed,
     /// The heartbeat timed out, although the connection may look alive.
     Silent,
     /// The neighbour knows a later incarnation of this broker.

@@ -42,7 +42,7 @@ use crate::status::StatusReporter;
 use crate::status::health::HealthTracker;
 use crate::tasks::Tasks;
 use bytes::BytesMut;
-use enroute_broker::{Lane, event_of, is_housekeeping};
+use enroute_broker::{Lane, event_of, is_housekeeping, is_recoverable};
 use enroute_link::window::Window;
 use enroute_types::{CloseReason, ControlBatch, Message, Role};
 use enroute_wire::{ControlFrame, DataFrame, Goodbye, ShortText, WireError};
@@ -191,7 +191,9 @@ pub(crate) async fn run(context: Arc<LinkContext>, mut established: Established,
         };
         report_backlog(&context, &link, &reason);
         drop(is_open);
-        if loss == LinkLoss::Stable && up.elapsed() < MIN_STABLE_TIME {
+        if role == Role::Parent && link.goodbye.get() == Some(&renewal::goodbye()) {
+            loss = LinkLoss::Renewed;
+        } else if loss == LinkLoss::Stable && up.elapsed() < MIN_STABLE_TIME {
             loss = LinkLoss::Brief;
         }
         if loss == LinkLoss::IdentityConflict {
@@ -227,7 +229,7 @@ fn report_backlog(context: &Arc<LinkContext>, link: &Link, reason: &str) {
         }
     } else if link.has_backlog() {
         let unsent = link.events.take_unsent();
-        let volatile = unsent.iter().filter(|frame| Lane::of(frame) != Lane::Durable);
+        let volatile = unsent.iter().filter(|frame| Lane::of(frame) == Lane::Reliable || !is_recoverable(frame));
         let lost = volatile.filter(|frame| event_of(&frame.event, &context.local.limits).is_some()).count() as u64;
         context.lost_at_shutdown.fetch_add(lost, Ordering::Relaxed);
         tracing::warn!(

@@ -103,7 +103,7 @@ async fn receive_from_parent(context: &LinkContext, link: &Link, parent: PeerId,
     while let Some(bytes) = received.recv().await {
         if let Some(renewal) = check(context, &bytes) {
             if context.local.invitation.get().is_some_and(|own| !own.has_same_rights(&renewal.invitation)) {
-                link.close(Goodbye::Other(ShortText::clip("it reconnects with the rights of its renewed invitation")));
+                link.close(goodbye());
             }
             if adopt(context, renewal).await {
                 link.control.push_link_frame(&LinkFrame::Renewal(bytes));
@@ -113,6 +113,11 @@ async fn receive_from_parent(context: &LinkContext, link: &Link, parent: PeerId,
             let _ = context.admission.admit_now(&parent, Some(&bytes), Role::Parent);
         }
     }
+}
+
+/// The goodbye of rule 4.
+pub(super) fn goodbye() -> Goodbye {
+    Goodbye::Other(ShortText::clip("it reconnects with the rights of its renewed invitation"))
 }
 
 /// Decodes a renewal, if it renews this leaf's invitation and its filters can be enforced.

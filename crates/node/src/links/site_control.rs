@@ -133,9 +133,9 @@ async fn offer_lists(context: &LinkContext, link: &Link, progress: &watch::Sende
                 _ = lists.changed() => {}
             }
         };
-        match reported.and_then(|it| it.failed) {
-            Some(_) => _ = timeout(RETRY_CHECK_INTERVAL, changed).await,
-            None => changed.await,
+        match reported.is_some_and(|it| it.awaits_retry()) {
+            true => _ = timeout(RETRY_CHECK_INTERVAL, changed).await,
+            false => changed.await,
         }
     }
 }

@@ -170,7 +170,7 @@ impl Steering {
         match choice.progress().failed {
             Some(_) => self.problems.report(Problem::new(
                 PROBLEM,
-                "no hub of this site's latest list has accepted it, so it uses earlier ones and tries again once a day",
+                "no hub of this site's latest list has accepted it, so it uses earlier ones and tries again later",
                 "check that the site can reach those hubs and that they have `site_reports`, and then sign and apply a \
                  list again with `enroute fleet update`",
             )),

@@ -5,7 +5,8 @@
 //! 3. A list is proven once it has led to a path, and the address that has worked goes first.
 //! 4. A list that has failed is tried again after a day, by the clock of the hubs, and only on a link that has lasted. A
 //!    site that wakes briefly once a day would otherwise lose every wake.
-//! 5. A site that has fallen back to its setting counts as following no list, so its hub offers the list again.
+//! 5. A site that has fallen back to its setting counts as following no list, so its hub offers the list again. Those hubs
+//!    have just failed, so that is a retry as in rule 4. They have worked before, so it is repeated after an hour.
 
 use crate::invitation::{DAY, HubList};
 use libp2p::Multiaddr;
@@ -14,6 +15,8 @@ use std::time::Duration;
 
 /// The age of a link before a failed list is offered on it again.
 const RETRY_LINK_AGE: Duration = Duration::from_mins(2);
+/// The seconds between two attempts to return to a proven list.
+const RETURN_INTERVAL: u64 = 3_600;
 
 /// What a site reports of its lists. Each is named by its time of issue, and 0 stands for none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +25,9 @@ pub(crate) struct Progress {
     /// The list through which it is linked.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) current: u64,
+    /// The proven list, while the site has fallen back from it.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) left: u64,
     /// The last list that has failed, and the time of that attempt in seconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failed: Option<(u64, u64)>,
@@ -34,14 +40,21 @@ fn is_zero(number: &u64) -> bool {
 impl Progress {
     /// Whether a hub offers a list now, on a link of this age.
     pub(crate) fn is_due(&self, list: &HubList, now: u64, link_age: Duration) -> bool {
-        let is_retry = self.failed.is_some_and(|(failed, _)| failed == list.issued_ms);
+        let is_retry = self.left == list.issued_ms || self.failed.is_some_and(|(failed, _)| failed == list.issued_ms);
         self.wants(list, now) && (!is_retry || link_age >= RETRY_LINK_AGE)
+    }
+
+    /// Whether a list can become due by the passing of time alone.
+    pub(crate) fn awaits_retry(&self) -> bool {
+        self.failed.is_some() || self.left != 0
     }
 
     /// Whether the site would try a list now.
     fn wants(&self, list: &HubList, now: u64) -> bool {
-        let is_due =
-            |(failed, at): (u64, u64)| list.issued_ms > failed || list.issued_ms == failed && now.abs_diff(at) >= DAY;
+        let interval = if self.left == list.issued_ms { RETURN_INTERVAL } else { DAY };
+        let is_due = |(failed, at): (u64, u64)| {
+            list.issued_ms > failed || list.issued_ms == failed && now.abs_diff(at) >= interval
+        };
         list.issued_ms > self.current && self.failed.is_none_or(is_due)
     }
 }
@@ -73,7 +86,10 @@ impl HubChoice {
     }
 
     pub(crate) fn progress(&self) -> Progress {
-        Progress { current: if self.has_fallen_back { 0 } else { self.issued_ms }, failed: self.failed }
+        match self.has_fallen_back {
+            true => Progress { current: 0, left: self.issued_ms, failed: self.failed },
+            false => Progress { current: self.issued_ms, left: 0, failed: self.failed },
+        }
     }
 
     /// Begins an attempt. Returns false if the list is outdated, or has to wait.
@@ -141,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_failed_list_takes_no_brief_wake_however_rare_those_are() {
-        let progress = Progress { current: 10, failed: Some((20, 0)) };
+        let progress = Progress { current: 10, left: 0, failed: Some((20, 0)) };
         let is_due =
             |issued_ms, seconds| progress.is_due(&list(issued_ms, &[9]), 7 * DAY, Duration::from_secs(seconds));
         assert_eq!([is_due(20, 20), is_due(20, 120), is_due(21, 0)], [false, true, true]);
@@ -162,7 +178,18 @@ mod tests {
         choice.on_path(&addresses(&[1]));
         assert!(!choice.begin(&list(5, &[7]), 0) && choice.begin(&list(10, &[2]), 0));
         choice.on_path(&addresses(&[2]));
-        assert_eq!(choice.progress(), Progress { current: 10, failed: None });
+        assert_eq!(choice.progress(), Progress { current: 10, left: 0, failed: None });
+    }
+
+    #[test]
+    fn a_site_that_has_fallen_back_uploads_first_and_then_tries_to_return_hourly() {
+        let mut choice = following(&[2]);
+        choice.on_path(&addresses(&[1]));
+        let is_due = |choice: &HubChoice, now, age| choice.progress().is_due(&list(10, &[2]), now, age);
+        assert!(!is_due(&choice, 0, Duration::ZERO) && is_due(&choice, 0, RETRY_LINK_AGE));
+        assert!(choice.begin(&list(10, &[2]), 0));
+        choice.on_path(&addresses(&[1]));
+        assert!(!is_due(&choice, 3_599, RETRY_LINK_AGE) && is_due(&choice, 3_600, RETRY_LINK_AGE));
     }
 
     #[test]

@@ -263,10 +263,12 @@ pub(super) fn remove(RemoveOptions { hub, key }: &RemoveOptions) -> Result<(), F
         _ => {}
     }
     fleet.addresses.as_mut().unwrap_or(&mut fleet.hubs).retain(|it| !is_removed(it));
+    let warning = fleet.regions.warning_without(&hub.to_string());
     fleet.regions.retain(|it| !is_removed(it));
     let mut files = NewFiles::default();
     files.update(&key.dir().join(FLEET_FILE), &fleet.text())?;
     files.keep()?;
+    warning.into_iter().for_each(tell);
     tell("to move the sites away from it, apply the orders of `enroute fleet update --all --balance`");
     Ok(())
 }

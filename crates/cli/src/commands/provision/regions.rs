@@ -98,6 +98,18 @@ impl Regions {
         format!("the fleet's regions are: {}", self.0.keys().map(String::as_str).collect::<Vec<_>>().join(", "))
     }
 
+    /// The warning for the removal of a hub, if its region is then left with too few.
+    pub(super) fn warning_without(&self, hub: &str) -> Option<String> {
+        let (region, hubs) = self.0.iter().find(|(_, hubs)| hubs.iter().any(|it| it == hub))?;
+        match hubs.len() {
+            1 => Some(format!(
+                "warning: the region '{region}' has no hub left, so move its sites with `enroute fleet update --region`"
+            )),
+            2 => Some(format!("warning: the region '{region}' has one hub left, so its sites cannot fail over")),
+            _ => None,
+        }
+    }
+
     /// A mistyped name makes a region of its own, which this reveals.
     pub(super) fn warn_if_alone(&self, hub: &HubAddress) {
         let Some((region, _)) = self.0.iter().find(|(_, hubs)| **hubs == [hub.to_string()]) else { return };

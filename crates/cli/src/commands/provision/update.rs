@@ -169,7 +169,13 @@ impl Options {
                 }
                 (None, _) => None,
             };
-            let hubs = region.map_or(Ok(fleet.hub_addresses()), |region| fleet.regions.hubs_of(region))?;
+            let hubs = match region.map_or(Ok(fleet.hub_addresses()), |region| fleet.regions.hubs_of(region)) {
+                Err(_) if self.region.is_none() => {
+                    return Err(Failure::new(format!("the region of {} has no hub left", label(site)))
+                        .hint(format!("move its sites with --region; {}", fleet.regions.listing())));
+                }
+                hubs => hubs?,
+            };
             let mut hubs: Vec<_> =
                 hubs.iter().map(|hub| values::address(hub)).collect::<Result<_, _>>().map_err(Failure::new)?;
             // The first turn depends on the site, so that updates of single sites are spread too.

@@ -223,8 +223,10 @@ fn sites_are_spread_evenly_over_the_hubs_of_their_regions() {
         hosts.concat()
     };
     assert_eq!(office.run("fleet remove-hub x:1").code, Some(2));
-    office.run("fleet remove-hub d:1").succeeds();
+    assert!(office.run("fleet remove-hub d:1").succeeds().stderr.contains("'us' has one hub left"));
     assert_eq!(first_hubs("fleet update --all --balance"), "aabbcee");
     assert_eq!(first_hubs("fleet update e1 e2 e3 --region us"), "ccc");
     assert_eq!(first_hubs("fleet update --all --balance"), "abcccce");
+    assert!(office.run("fleet remove-hub c:1").succeeds().stderr.contains("'us' has no hub left"));
+    office.run("fleet update u1 --balance").fails("the region of u1 has no hub left");
 }

@@ -403,6 +403,8 @@ impl Peers {
             entry.last_error = Some(reason.to_owned());
             let (failures, wait) = match loss {
                 LinkLoss::Stable | LinkLoss::Silent => (0, backoff(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY, 0, jitter)),
+                // Any wait would move the leaf to its next uplink.
+                LinkLoss::Renewed => (0, Duration::ZERO),
                 LinkLoss::Brief => (
                     entry.failures.saturating_add(1),
                     backoff(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY, entry.failures, jitter),

@@ -114,6 +114,8 @@ fn uplinks_are_dialled_one_at_a_time_in_order() {
     uplinks.reached(0, first, later);
     uplinks.link_up(first);
     assert!(uplinks.take_due(later + MAX_RETRY_DELAY).is_empty());
+    uplinks.link_down(first, LinkLoss::Renewed, "new rights", later, 1.0);
+    assert_eq!(uplinks.take_due(later), [(0, address(1))], "new rights do not move the leaf");
 }
 
 #[test]
