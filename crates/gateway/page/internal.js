@@ -1,7 +1,9 @@
 // Hides Enroute's own clients, groups and filters, by the rules of crates/types/src/diagnostics.rs.
 
-const OWN_CLIENT =
-  /^(follows (revocations|sites)|http (gateway|trace|(observer|publisher)( .*)?)|mqtt (\$SYS|shared|retained messages))$/;
+const OWN_CLIENT = new RegExp(
+  "^(follows (revocations|sites)|http (gateway|trace|(observer|publisher)( .*)?)|" +
+    "mqtt (\\$SYS|shared|retained messages))$",
+);
 const IP_ADDRESS = / (\d+(\.\d+){3}|[\da-f]*:[\da-f]*:[\da-f:.]*)( |$)/;
 const OWN_FILTER =
   /^enroute\.(revocations? IS NOT NULL$|revocations_for (?!.*(IS NULL| AND ))|(not_for_maps|fleet) IS NULL AND )/;
