@@ -36,9 +36,12 @@ function showChosen() {
 }
 
 function factsOfSelf() {
-  const { broker, status } = network;
+  const { broker, status, clients } = network;
+  // A restricted user gets only the total, and its own clients.
+  const isListed = clients.some((client) => client.software === "http gateway") || clients.length >= broker.clients;
+  const visible = number(Math.max(0, broker.clients - clients.filter(isHiddenClient).length));
   return [
-    ["Clients", number(Math.max(0, broker.clients - network.clients.filter(isHiddenClient).length))],
+    ["Clients", isListed ? visible : `${number(broker.clients)}, including internal ones`],
     ["Subscriptions", number(broker.subscriptions + durableCount())],
     ["Links", number(network.links.length)],
     ["Leaf brokers", number(network.leaves.size)],
@@ -118,7 +121,7 @@ function showTraffic(link) {
 
 function showNeighbours(ids) {
   const box = byId("chosen-links");
-  const names = ids.map(nameOf).join();
+  const names = ids.map((id) => id + nameOf(id)).join();
   if (box.dataset.names === names) return;
   box.dataset.names = names;
   const list = html(

@@ -11,13 +11,24 @@ function element(space, name, attributes, children) {
     if (typeof value === "function") made.addEventListener(key, value);
     else if (value != null) made.setAttribute(key, value);
   }
-  made.append(...children.flat(Infinity).filter((child) => child != null));
+  for (const child of children.flat(Infinity)) {
+    if (child != null) made.append(child instanceof Node ? child : legible(child));
+  }
   return made;
+}
+
+/**
+ * Escapes the invisible characters that change the direction of a text.
+ * @param {unknown} text
+ * @returns {string}
+ */
+function legible(text) {
+  return String(text).replace(/[\u202a-\u202e\u2066-\u2069]/g, (one) => "\\u" + one.charCodeAt(0).toString(16));
 }
 
 /** Screen readers and selections are disturbed by each change, so that there is none without need. */
 function setText(node, text) {
-  if (node.textContent !== String(text)) node.textContent = text;
+  if (node.textContent !== legible(text)) node.textContent = legible(text);
 }
 
 function setAttribute(node, name, value) {

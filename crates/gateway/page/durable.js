@@ -2,7 +2,7 @@
 
 /**
  * @typedef {{ name: string, waiting: number, dead_letters?: number }} DurableRow
- * @typedef {{ id: string, age_ms: number, document: unknown, payload?: string, payload_base64?: string }} PeekedEvent
+ * @typedef {{ id: string, age_ms: number, payload?: string, payload_base64?: string }} PeekedEvent
  */
 
 const PEEKED_EVENTS = 20;
@@ -10,38 +10,27 @@ const PEEKED_EVENTS = 20;
 const EVENT_PREVIEW_LENGTH = 600;
 
 /**
- * A reviver that keeps the digits of large integers.
- * @param {string} _key
- * @param {unknown} value
- * @param {{ source?: string }} context
- * @returns {unknown}
- */
-function keepLargeIntegers(_key, value, context) {
-  const isRounded = typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER;
-  return isRounded && context.source ? JSON.rawJSON(context.source) : value;
-}
-
-/**
  * @param {string} text
  * @returns {HTMLElement}
  */
 function collapsedText(text) {
-  if (text.length <= EVENT_PREVIEW_LENGTH) return html("div", {}, html("code", {}, text));
-  const preview = html("summary", {}, html("code", {}, text.slice(0, EVENT_PREVIEW_LENGTH) + "…"));
-  return html("details", {}, preview, html("code", {}, text));
+  if (text.length <= EVENT_PREVIEW_LENGTH) return html("div", {}, verbatim(text));
+  const preview = html("summary", {}, verbatim(text.slice(0, EVENT_PREVIEW_LENGTH) + "…"));
+  return html("details", {}, preview, verbatim(text));
 }
 
 /**
- * @param {PeekedEvent} event
+ * @param {string} json
  * @returns {HTMLElement}
  */
-function peekedEventItem(event) {
+function peekedEventItem(json) {
+  const event = /** @type {PeekedEvent} */ (JSON.parse(json));
   const payload = event.payload_base64 ? `payload in Base64: ${event.payload_base64}` : `payload: ${event.payload}`;
   return html(
     "li",
     {},
     html("p", { class: "soft small" }, `${event.id}, published ${duration(Math.floor(event.age_ms / 1000))} ago`),
-    collapsedText(JSON.stringify(event.document)),
+    collapsedText(membersOf(json).get("document") ?? ""),
     event.payload || event.payload_base64 ? collapsedText(payload) : null,
   );
 }
@@ -113,20 +102,22 @@ class DurablePanel {
   /** @returns {Promise<void>} */
   async #peek() {
     const path = `events?document&count=${PEEKED_EVENTS}`;
-    const response = /** @type {{ events: PeekedEvent[] } | null} */ (await this.#call("GET", path));
+    const response = await this.#call("GET", path);
     if (!response) return;
-    const { length } = response.events;
+    const events = elementsOf(membersOf(response).get("events") ?? "[]");
+    const { length } = events;
     const oldest = length === 1 ? "oldest unacknowledged event" : `${length} oldest unacknowledged events`;
     setText(byId("durable-caption"), `${length ? "The " + oldest : "The backlog was empty"} at ${clock(Date.now())}.`);
-    byId("durable-events").replaceChildren(...response.events.map(peekedEventItem));
+    byId("durable-events").replaceChildren(...events.map(peekedEventItem));
   }
 
   /** @returns {Promise<void>} */
   async #redeliver() {
     this.#askForConfirmation(false);
-    const response = /** @type {{ redelivered: number } | null} */ (await this.#call("POST", "redeliver"));
+    const response = await this.#call("POST", "redeliver");
     if (!response) return;
-    setText(byId("durable-result"), `Returned ${counted(response.redelivered, "dead letter")} to the backlog.`);
+    const { redelivered } = /** @type {{ redelivered: number }} */ (JSON.parse(response));
+    setText(byId("durable-result"), `Returned ${counted(redelivered, "dead letter")} to the backlog.`);
     await this.#peek();
   }
 
@@ -134,20 +125,20 @@ class DurablePanel {
    * Sends a request about the subscription. Resolves to null if the request failed or a newer one has been sent.
    * @param {"GET" | "POST"} method
    * @param {string} action
-   * @returns {Promise<unknown>}
+   * @returns {Promise<string | null>}
    */
   async #call(method, action) {
     const requestNumber = ++this.#requestNumber;
     setText(byId("durable-error"), "");
     try {
-      const response = await request(`v1/durable/${encodeURIComponent(this.#name ?? "")}/${action}`, { method });
-      const text = await response.text();
-      return requestNumber === this.#requestNumber ? JSON.parse(text, keepLargeIntegers) : null;
+      // A browser would take such a name for a step in the path, even if it is escaped.
+      if (this.#name === "." || this.#name === "..") {
+        throw { detail: "a URL cannot have this name", hint: "use the command line" };
+      }
+      const text = await request(`v1/durable/${encodeURIComponent(this.#name ?? "")}/${action}`, { method });
+      return requestNumber === this.#requestNumber ? text : null;
     } catch (error) {
-      const { detail = "the broker does not respond", hint } = /** @type {{ detail?: string, hint?: string }} */ (
-        error
-      );
-      const message = `The request failed: ${detail}.${hint ? ` Hint: ${hint}.` : ""}`;
+      const message = sentencesOf(/** @type {Failure} */ (error));
       if (requestNumber === this.#requestNumber) setText(byId("durable-error"), message);
       return null;
     }

@@ -6,18 +6,25 @@ const EXAMPLES = [
   ["two carriers", "carrier IN ('AA', 'UA') AND NOT dest PREFIX 'S'"],
 ];
 const TRIED_EVENTS = 50;
-const TRIED_MILLISECONDS = 10000;
+const TRIED_SECONDS = 10;
 /** So many brokers are not asked for everything. */
 const LARGE_NETWORK = 10;
 /** Characters of a filter, of which an address has room for many. */
 const LONG_FILTER = 200;
 /** The broker takes 100 filters at once. */
-const MOST_PARTS = 12;
+const MOST_PARTS = 98;
+const QUERY_BYTES = 50000;
+/** Every event passes this condition, by which a trace recognises the subscriptions of a test. */
+const TEST_MARK = "enroute.dashboard IS NULL";
 
 /** What the broker says of the filter that is typed; none if it is wrong. */
 let explained = null;
 /** Ends the present try. */
 let trying = null;
+/** Whether the broker has failed to say anything of that filter. */
+let isUnanswered = false;
+/** The event that the page shows as an example. */
+let example = null;
 
 function showFilter(text) {
   byId("filter").value = text;
@@ -26,11 +33,13 @@ function showFilter(text) {
 
 async function explainFilter() {
   trying?.abort();
+  isUnanswered = false;
   const text = byId("filter").value;
   const answer = await ask("v1/explain?" + new URLSearchParams({ filter: text })).catch((problem) => problem);
   if (text !== byId("filter").value) return;
   explained =
     answer.canonical == null ? null : { ...answer, parts: (answer.all_of ?? answer.any_of).slice(0, MOST_PARTS) };
+  isUnanswered = !explained && (answer.status ?? 500) >= 500;
   byId("try").disabled = !explained;
   byId("filter-says").replaceChildren(...(explained ? warningsOf(explained) : problemOf(answer, text)));
   showComb([]);
@@ -60,34 +69,37 @@ async function tryFilter() {
   trying?.abort();
   const turn = (trying = new AbortController());
   const tried = triedFilter();
+  // Each part repeats what is tried, and all must fit into an address.
+  explained.parts.splice(Math.max(1, QUERY_BYTES / (encodeURIComponent(tried).length + 200) - 2));
   const filters = [tried, explained.canonical, ...explained.parts.map((part) => `(${tried}) AND (${part})`)];
-  const query = new URLSearchParams(filters.map((filter) => ["filter", filter]));
-  const timer = setTimeout(() => turn.abort(), TRIED_MILLISECONDS);
+  const query = new URLSearchParams(filters.map((filter) => ["filter", `${TEST_MARK} AND (${filter})`]));
   const events = [];
-  const say = (words) => turn === trying && setText(byId("tried"), words);
+  const say = (words) => !turn.signal.aborted && setText(byId("tried"), words);
   say("Waiting for events");
   try {
-    await readLines(`v1/events?count=${TRIED_EVENTS}&${query}`, turn.signal, (line) => {
-      if (!line.attributes || turn !== trying) return;
-      events.push({ attributes: line.attributes, matching: new Set(line.subscriptions.map(Number)) });
+    await readLines(`v1/events?attributes&count=${TRIED_EVENTS}&${query}`, TRIED_SECONDS, turn.signal, (line) => {
+      const { subscriptions, times = [] } = JSON.parse(line);
+      const text = membersOf(line).get("attributes");
+      if (!text || turn.signal.aborted) return;
+      events.push({ text, times, matching: new Set(subscriptions.map(Number)) });
       say(counted(events.length, "event"));
       showComb(events);
     });
-  } catch (problem) {
-    if (!turn.signal.aborted) return say(problem.detail ?? "The broker does not respond.");
-  } finally {
-    clearTimeout(timer);
+  } catch (failure) {
+    return say(sentencesOf(failure));
   }
   say(events.length ? `Tested on ${counted(events.length, "event")}` : "No event arrived within ten seconds.");
 }
 
 function showComb(events) {
-  const { parts = [], all_of } = explained ?? {};
-  const rows = parts.map((part, index) => ({ title: html("code", {}, part), filter: index + 3 }));
-  if (parts.length !== 1 && explained)
-    rows.push({ title: all_of ? "all of these" : "any of these", filter: 2, isWhole: true });
+  const { parts = [], all_of, any_of } = explained ?? {};
+  const rows = parts.map((part, index) => ({ title: verbatim(part), filter: index + 3 }));
+  const more = (all_of ?? any_of ?? []).length - parts.length;
+  const title = `${all_of ? "all" : "any"} of these${more ? ` and ${number(more)} more` : ""}`;
+  if (parts.length !== 1 && explained) rows.push({ title, filter: 2, isWhole: true });
   byId("comb").replaceChildren(...rows.map((row) => combRow(row, events)));
-  byId("example").replaceChildren(...(events.length ? exampleOf(events) : []));
+  byId("example").hidden = !events.length;
+  if (events.length) showExample(events);
   if (!events.length) setText(byId("tried"), "");
 }
 
@@ -106,19 +118,18 @@ function combRow({ title, filter, isWhole }, events) {
 }
 
 /** The latest event that matches, or else the one that comes closest. */
-function exampleOf(events) {
+function showExample(events) {
   const score = (event) => event.matching.size + (event.matching.has(2) ? 100 : 0);
   const best = events.reduce((best, event) => (score(event) >= score(best) ? event : best));
   const failing = explained.parts.filter((_, index) => !best.matching.has(index + 3));
-  const words = best.matching.has(2)
-    ? "Latest matching event"
-    : "No event matches. The closest one fails: " + failing.join(", ");
+  const fails = failing.length ? failing.map((part, index) => [index ? ", " : "", verbatim(part)]) : "an unlisted part";
+  const words = best.matching.has(2) ? "Latest matching event" : ["No event matches. The closest one fails: ", fails];
   const mentioned = (name) => explained.mentioned.includes(name) || explained.mentioned.includes(name + "[]");
-  const attributes = Object.entries(best.attributes).sort(([a], [b]) => mentioned(b) - mentioned(a));
+  const attributes = [...membersOf(best.text)].sort(([a], [b]) => mentioned(b) - mentioned(a));
   const list = attributes.map(([name, value], index) => [
     index ? ", " : "",
-    html(mentioned(name) ? "b" : "span", {}, `${name} ${Array.isArray(value) ? JSON.stringify(value) : value}`),
+    html(mentioned(name) ? "b" : "span", {}, html("bdi", {}, name), " ", verbatim(value)),
   ]);
-  const button = html("button", { click: () => showEvent(best.attributes) }, "Trace this event");
-  return [html("p", { class: "soft small" }, words), html("p", { class: "event" }, list), button];
+  example = best;
+  byId("example-text").replaceChildren(html("p", { class: "soft small" }, words), html("p", { class: "event" }, list));
 }

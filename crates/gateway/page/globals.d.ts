@@ -19,7 +19,6 @@ declare function perSecond(key: string, count: number, now: number): number;
 declare function remember(key: string, value: number): void;
 
 declare function nameOf(id: string): string;
-declare function request(path: string, options?: RequestInit): Promise<Response>;
 
 // The dashboard's function `history` hides the browser's object of that name.
 interface History {

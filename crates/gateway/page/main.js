@@ -1,6 +1,7 @@
 // Asks the broker how it is once a second, while somebody looks, and shows it.
 
 const SECOND = 1000;
+const STATUS_SECONDS = 10;
 
 const map = new NetworkMap(byId("map"));
 let isPaused = false;
@@ -12,7 +13,8 @@ let shownShape = null;
 async function look() {
   try {
     const isSeen = !document.hidden && !isPaused && byId("login").hidden;
-    const status = isSeen && (await ask("status").catch(explainSilence));
+    const onFailure = (failure) => showFailure(failure, shownAt);
+    const status = isSeen && (await ask("status", { seconds: STATUS_SECONDS }).catch(onFailure));
     if (status) show(status, Date.now());
   } finally {
     setTimeout(look, SECOND);
@@ -22,6 +24,7 @@ async function look() {
 function show(status, now) {
   if (shownAt && now - shownAt > 5 * SECOND) beginAnew();
   if (!shownAt) showFilter(EXAMPLES[0][1]);
+  else if (isUnanswered) explainFilter();
   network = readStatus(status, now);
   showBacklogs(status);
   showResources(status.resources, now);
@@ -33,7 +36,8 @@ function show(status, now) {
   chosen ??= network.id;
   byId("problem").hidden = true;
   byId("main").hidden = false;
-  setText(byId("fresh"), "Live");
+  byId("main").classList.remove("stale");
+  setText(byId("fresh"), isPaused ? `Paused at ${clock(shownAt)}` : "Live");
   showTroubles(now);
   showHeader();
   showRates();
@@ -88,24 +92,6 @@ function showMap() {
   byId("names").replaceChildren(...names.map((value) => html("option", { value })));
 }
 
-function explainSilence(problem) {
-  if (problem.status === 401) {
-    if (token) setText(byId("login-problem"), problem.detail);
-    byId("login").hidden = false;
-    byId("main").hidden = true;
-    durablePanel.close();
-    byId("token").focus();
-  }
-  setText(byId("fresh"), shownAt ? `No response since ${clock(shownAt)}. The data below is stale.` : "No response");
-  const isNew = !shownAt && problem.status !== 401;
-  byId("problem").hidden = !isNew;
-  if (isNew)
-    setText(
-      byId("problem"),
-      [problem.detail ?? "The broker does not respond.", problem.hint].filter(Boolean).join(". "),
-    );
-}
-
 /** Rates over a pause would say little. */
 function beginAnew() {
   isMeasuring = false;
@@ -122,6 +108,7 @@ function listen() {
   });
   on("try", "click", tryFilter);
   on("ask", "click", traceEvent);
+  on("trace-example", "click", () => showEvent(example));
   on("internals", "change", () => {
     showChosen();
     showCovering();
@@ -131,13 +118,12 @@ function listen() {
   on("pause", "click", () => {
     isPaused = !isPaused;
     setAttribute(byId("pause"), "aria-pressed", isPaused);
-    setText(byId("fresh"), isPaused ? `Paused at ${clock(shownAt)}` : "Live");
+    setText(byId("fresh"), isPaused ? `Paused at ${clock(shownAt ?? Date.now())}` : "Connecting");
   });
   on("login", "submit", (event) => {
     event.preventDefault();
-    token = byId("token").value.trim();
+    signIn(byId("token").value.trim());
     byId("token").value = "";
-    byId("login").hidden = true;
   });
   on("find", "input", (event) => {
     const found = [...network.brokers.keys(), ...network.sites.keys()].find((id) => nameOf(id) === event.target.value);
@@ -168,4 +154,5 @@ byId("filter-examples").append(
   ...EXAMPLES.map(([title, text]) => html("button", { class: "link", click: () => showFilter(text) }, title)),
 );
 byId("event").value = '{"kind":"flight","carrier":"UA","dest":"SFO","dep_delay":75}';
+resumeSignIn();
 look();

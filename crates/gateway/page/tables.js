@@ -4,7 +4,7 @@ const FEW_ROWS = 10;
 const REORDERED = 5000;
 
 class Table {
-  /** A column has a title, a value, and may have `text` for people, `go` for a broker's id, `open`, and `bad`. */
+  /** A column has a title, a value, and may have `text` for people, `go` for an id, `open`, `isCode` and `bad`. */
   constructor(title, columns, { key, none, sort = 0, isDown = true }) {
     Object.assign(this, {
       title,
@@ -100,14 +100,19 @@ class Table {
   }
 
   fill(line, row) {
+    const key = String(this.key(row));
+    const isOther = line.dataset.key !== key;
+    line.dataset.key = key;
     line.className = this.marked != null && this.key(row) === this.marked ? "marked" : "";
     this.columns.forEach((column, index) => {
       const cell = line.children[index];
       const value = (column.text ?? column.value)(row);
       const text = typeof value === "number" ? number(value) : value;
-      if (column.go && cell.textContent !== text) cell.replaceChildren(linkTo(column.go(row)));
-      else if (column.open && cell.textContent !== text)
+      const isOutdated = isOther || cell.textContent !== legible(text);
+      if (column.go && isOutdated) cell.replaceChildren(linkTo(column.go(row)));
+      else if (column.open && isOutdated)
         cell.replaceChildren(html("button", { class: "link", click: () => column.open(row) }, text));
+      else if (column.isCode && isOutdated) cell.replaceChildren(verbatim(text));
       else if (!column.go && !column.open) setText(cell, text);
       if (column.bad) cell.classList.toggle("bad", Boolean(column.bad(row)));
     });
@@ -128,6 +133,8 @@ const traffic = [
     (link) => link.dropping,
   ),
 ];
+
+const interestOf = (broker) => (broker.id === network.id ? network.broker.announced : (broker.interest ?? 0));
 
 const deviceState = (device) =>
   device.connection
@@ -221,8 +228,8 @@ const tables = {
       ),
       count(
         "Subscribes to",
-        (broker) => broker.interest ?? 0,
-        (broker) => filters(broker.interest),
+        interestOf,
+        (broker) => filters(interestOf(broker)),
       ),
       count("Links", (broker) => broker.neighbours.length),
     ],
@@ -232,7 +239,7 @@ const tables = {
     "Durable subscriptions",
     [
       { title: "Name", value: (one) => one.name, open: (one) => durablePanel.open(one.name) },
-      { title: "Filter", value: (one) => one.filter },
+      { title: "Filter", value: (one) => one.filter, isCode: true },
       count("Backlog", (one) => one.waiting),
       count(
         "Oldest",
@@ -275,6 +282,7 @@ const deviceSearch = html("input", {
   autocomplete: "off",
 });
 tables.durable.box.id = "durable-table";
+tables.durable.heading.after(html("p", { id: "durable-cut", class: "soft" }));
 tables.durable.box.after(byId("durable"));
 tables.devices.heading.after(html("div", { class: "heading" }, deviceTotals, deviceSearch));
 
@@ -283,8 +291,9 @@ async function showDevices() {
   const { mqtt } = network.status;
   const search = deviceSearch.value.trim();
   if (!mqtt) return void (tables.devices.box.hidden = true);
-  const page = search && (await ask("v1/devices?search=" + encodeURIComponent(search)).catch(() => null));
-  if (search !== deviceSearch.value.trim() || (search && !page)) return;
+  const page = search && (await ask("v1/devices?search=" + encodeURIComponent(search)).catch((failure) => failure));
+  if (search !== deviceSearch.value.trim()) return;
+  if (page.detail) return setText(deviceTotals, sentencesOf(page));
   const devices = page ? page.devices : mqtt.devices;
   const totals = `${number(mqtt.connected)} connected, ${number(mqtt.disconnected)} disconnected, backlog ${number(mqtt.backlog)}.`;
   const isCut = page ? page.next : mqtt.devices_left_out;
@@ -301,6 +310,9 @@ function showTables() {
   tables.brokers.show([...network.brokers.values()]);
   tables.durable.show(network.status.extension?.durable ?? network.broker.durable.subscriptions);
   durablePanel.update(tables.durable.rows);
+  byId("durable-cut").hidden = !isDurableListCut(network.status);
+  const listed = "the table has those with dead letters or the largest backlogs";
+  setText(byId("durable-cut"), `Of ${number(durableCount())}, ${listed}.`);
   tables.groups.show(network.broker.groups.filter((group) => !isHiddenGroup(group)));
   tables.refused.show(network.status.refused);
 }

@@ -6,27 +6,39 @@ const LISTED = 50;
 const eventMap = new NetworkMap(byId("event-map"));
 /** The ways of the event that was asked for, each a list of ids from this broker on. */
 let ways = [];
+/** Numbers the traces, so that a late response does not replace a newer one. */
+let traceNumber = 0;
 
-function showEvent(attributes) {
-  byId("event").value = JSON.stringify(attributes);
+function showEvent({ text, times }) {
+  byId("event").value = text;
+  byId("event-topic").value = "";
+  byId("event-times").value = times.join(", ");
   byId("trace").scrollIntoView();
   return traceEvent();
 }
 
 async function traceEvent() {
-  const answer = await ask("v1/trace?" + new URLSearchParams({ event: byId("event").value })).catch(
-    (problem) => problem,
-  );
+  const query = new URLSearchParams({ event: byId("event").value });
+  const topic = byId("event-topic").value.trim();
+  if (topic) query.set("topic", topic);
+  for (const name of byId("event-times").value.split(",")) if (name.trim()) query.append("time", name.trim());
+  // The subscriptions of a test would crowd out the user's near misses.
+  trying?.abort();
+  const turn = ++traceNumber;
+  const answer = await ask("v1/trace?" + query).catch((problem) => problem);
+  if (turn !== traceNumber) return;
   byId("hints").replaceChildren(...(answer.hints ?? []).map((hint) => html("p", { class: "small" }, hint.message)));
   if (!answer.brokers) {
-    setText(byId("goes"), answer.detail ?? "The broker does not respond.");
+    setText(byId("goes"), sentencesOf(answer));
     byId("wanting").replaceChildren();
     byId("others").replaceChildren();
     byId("others").parentElement.hidden = true;
     return drawWays([]);
   }
   const brokers = [...answer.brokers, ...answer.leaves, ...(answer.parent ? [answer.parent] : [])];
+  const tests = new Set(answer.subscriptions.filter((one) => one.filter?.includes(TEST_MARK)).map((one) => one.client));
   answer.subscriptions = answer.subscriptions.filter((one) => {
+    if (tests.has(one.client)) return false;
     const client = network.clients.find(({ client }) => client === one.client);
     return client ? !isHiddenClient(client) : !isHiddenFilter(one.filter);
   });
@@ -41,11 +53,22 @@ async function traceEvent() {
       brokers.filter((one) => one.wants),
     ),
   );
-  byId("wanting").replaceChildren(
-    ...wanting.slice(0, LISTED).map((one) => html("li", {}, whoIs(one), html("code", {}, one.filter ?? ""))),
-  );
-  byId("others").replaceChildren(...others.slice(0, LISTED).map((one) => html("li", {}, whoIs(one), whyNot(one))));
+  showVerdicts("wanting", wanting, (one) => verbatim(one.filter ?? ""));
+  showVerdicts("others", others, whyNot);
   byId("others").parentElement.hidden = !others.length;
+}
+
+/**
+ * @template Verdict
+ * @param {string} list the id of the element
+ * @param {Verdict[]} verdicts
+ * @param {(verdict: Verdict) => Element} describe
+ * @returns {void}
+ */
+function showVerdicts(list, verdicts, describe) {
+  const items = verdicts.slice(0, LISTED).map((one) => html("li", {}, whoIs(one), describe(one)));
+  const more = verdicts.length - items.length;
+  byId(list).replaceChildren(...items, ...(more ? [html("li", { class: "soft" }, `and ${number(more)} more`)] : []));
 }
 
 function sumUp({ subscriptions, durable, groups, absent = [], complete, denial }, brokers) {
@@ -60,7 +83,8 @@ function sumUp({ subscriptions, durable, groups, absent = [], complete, denial }
     groups.length && `One member of each of ${groups.join(", ")} would receive it.`,
     absent.length &&
       `If it is durable, it waits for the stored subscriptions of ${counted(absent.length, "absent site")}: ` +
-        `${absent.slice(0, LISTED).map(({ id, name }) => name || id).join(", ")}.`,
+        absent.slice(0, LISTED).map(({ id, name }) => name || id).join(", ") +
+        (absent.length > LISTED ? " and more." : "."),
     denial && `Other brokers may want it too. Fetching their filters needs the right to publish it, but ${denial}.`,
     !complete && !denial && "Subscriptions are still synchronizing, so the result may be incomplete.",
   ];
@@ -69,12 +93,15 @@ function sumUp({ subscriptions, durable, groups, absent = [], complete, denial }
 
 function whoIs({ client, name, id, path, wants }) {
   if (client === 0) return html("p", {}, `${wants ? "Stored session" : "Durable subscription"} ${name}`);
+  const clientName = network.clients.find((one) => one.client === client)?.name;
   if (client != null)
     return html(
       "p",
       {},
       html("button", { class: "link", click: () => choose({ client }) }, `Client ${client}`),
-      `, subscription ${name}`,
+      clientName ? [" (", html("bdi", {}, clientName), ")"] : null,
+      ", subscription ",
+      html("bdi", {}, name),
     );
   const by =
     path.length > 1 ? " via " + path.slice(0, -1).map(nameOf).join(", ") : path.length ? " directly" : "";
@@ -88,9 +115,9 @@ function whyNot({ filter, fails, path }) {
     "span",
     { class: "small soft" },
     "accepts ",
-    html("code", {}, filter),
+    verbatim(filter),
     ", but the event fails ",
-    html("code", {}, fails.join(", ")),
+    verbatim(fails.join(", ")),
   );
 }
 

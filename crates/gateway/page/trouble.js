@@ -8,13 +8,35 @@ let knownRefusals = null;
 
 /** Each trouble has a key, what is wrong, and what to do. A notice does not make the broker degraded. */
 function findTroubles() {
-  const seen = new Map();
-  const problems = (network.status.health?.problems ?? []).map(({ kind, cause, remedy }) => {
-    // The cause contains figures that change, so it cannot be the key.
-    seen.set(kind, (seen.get(kind) ?? 0) + 1);
-    return { key: `${kind} ${seen.get(kind)}`, label: kind, what: cause, remedy: "Remedy: " + remedy };
-  });
+  const problems = (network.status.health?.problems ?? []).map(({ kind, cause, remedy }) => ({
+    label: kind,
+    what: cause,
+    remedy: "Remedy: " + remedy,
+  }));
+  assignKeys(problems);
   return [...problems, ...ofRefusals()];
+}
+
+/**
+ * Gives each problem the key of its line. A cause names its subject before the figures and errors that change, so a
+ * problem continues the line of its kind that begins most like it.
+ * @param {{ label: string, what: string, key?: unknown }[]} problems
+ * @returns {void}
+ */
+function assignKeys(problems) {
+  const sharedLength = (one, other) => (one + "\0").split("").findIndex((unit, at) => unit !== other[at]);
+  const pairs = problems.flatMap((problem) =>
+    [...troubles]
+      .filter(([, trouble]) => trouble.label === problem.label)
+      .map(([key, { what }]) => ({ problem, key, shared: sharedLength(what, problem.what) })),
+  );
+  const taken = new Set();
+  for (const { problem, key } of pairs.sort((a, b) => b.shared - a.shared)) {
+    if (problem.key || taken.has(key)) continue;
+    problem.key = key;
+    taken.add(key);
+  }
+  for (const problem of problems) problem.key ??= Symbol();
 }
 
 function ofRefusals() {
@@ -47,7 +69,7 @@ function showTroubles(now) {
 function noteTrouble({ key, label, what, remedy }, now) {
   const trouble = troubles.get(key) ?? {};
   troubles.set(key, trouble);
-  trouble.last = now;
+  Object.assign(trouble, { label, what, last: now });
   if (!trouble.line || trouble.over) {
     const line = newTroubleLine();
     trouble.line ? trouble.line.replaceWith(line) : byId("troubles").firstElementChild.append(line);

@@ -5,7 +5,7 @@ use crate::problem::Problem;
 use bytes::Bytes;
 use data_encoding::BASE64;
 use enroute_client_core::{Subscribed, TraceContext, topic};
-use enroute_filter::Event;
+use enroute_filter::{Event, ValueRef};
 use enroute_types::Gap;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::value::RawValue;
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 pub(crate) struct View {
     /// The option `document`, which replaces the flat attributes.
     has_document: bool,
-    /// The option `attributes`, which adds the topic, and the attributes that a document may lack.
+    /// The option `attributes`, which adds the topic, the names of timestamps, and the attributes that a document may lack.
     has_attributes: bool,
 }
 
@@ -74,6 +74,12 @@ impl Content<'_> {
         if self.view.has_attributes {
             if let Some(topic) = topic::of(self.event) {
                 map.serialize_entry("topic", topic)?;
+            }
+            // JSON shows these as strings.
+            let times = self.event.attributes().filter(|(_, value)| matches!(value, ValueRef::Time(_)));
+            let times = Vec::from_iter(times.map(|(name, _)| name));
+            if !times.is_empty() {
+                map.serialize_entry("times", &times)?;
             }
             // Without a payload, the document is made of the attributes, so they would only double its size.
             if self.view.has_document && !self.payload.is_empty() {

@@ -9,13 +9,14 @@ use data_encoding::BASE64;
 use sha2::{Digest, Sha256};
 use std::sync::LazyLock;
 
-const STYLE: &str = include_str!("../../page/style.css");
 /// The files form one module. Functions are hoisted, but a constant must precede its use.
 const SOURCES: &str = concat!(
     include_str!("../../page/dom.js"),
     include_str!("../../page/words.js"),
     include_str!("../../page/meters.js"),
+    include_str!("../../page/verbatim.js"),
     include_str!("../../page/ask.js"),
+    include_str!("../../page/session.js"),
     include_str!("../../page/internal.js"),
     include_str!("../../page/network.js"),
     include_str!("../../page/trouble.js"),
@@ -37,21 +38,26 @@ const SOURCES: &str = concat!(
     include_str!("../../page/main.js"),
 );
 
-/// The sources without their indentation and their lines of comments.
-static SCRIPT: LazyLock<String> = LazyLock::new(|| {
-    let (mut script, mut lines) = (String::new(), SOURCES.lines().map(str::trim));
+static SCRIPT: LazyLock<String> = LazyLock::new(|| compact(SOURCES));
+static STYLE: LazyLock<String> =
+    LazyLock::new(|| compact(include_str!("../../page/style.css")).replace(": ", ":").replace("; ", ";"));
+static PAGE: LazyLock<String> = LazyLock::new(|| {
+    compact(include_str!("../../page/page.html")).replace("{{STYLE}}", &STYLE).replace("{{SCRIPT}}", &SCRIPT)
+});
+
+/// Removes the indentation, the empty lines and the lines of comments.
+fn compact(source: &str) -> String {
+    let mut compacted = String::new();
+    let mut lines = source.lines().map(str::trim);
     while let Some(line) = lines.next() {
         if line == "/**" {
             lines.find(|line| line.ends_with("*/"));
-        } else if !(line.starts_with("//") || (line.starts_with("/** ") && line.ends_with("*/"))) {
-            script.extend([line, "\n"]);
+        } else if !(line.is_empty() || line.starts_with("//") || (line.starts_with("/*") && line.ends_with("*/"))) {
+            compacted.extend([line, "\n"]);
         }
     }
-    script
-});
-
-static PAGE: LazyLock<String> =
-    LazyLock::new(|| include_str!("../../page/page.html").replace("{{STYLE}}", STYLE).replace("{{SCRIPT}}", &SCRIPT));
+    compacted
+}
 
 /// The Content Security Policy allows only this script and style, and requests to this gateway. Even if a user-chosen
 /// name were injected into the page, it could not run.
@@ -61,7 +67,7 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
         "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; connect-src 'self'; img-src data:; base-uri 'none'; \
          form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
         hash(&SCRIPT),
-        hash(STYLE)
+        hash(&STYLE)
     )
 });
 

@@ -14,7 +14,9 @@ pub struct StatusExt {
     pub durable_subscriptions: u64,
     /// The sum of their backlogs.
     pub durable_waiting: u64,
-    /// The durable subscriptions in name order. Of more than 1,000, those with the largest backlogs.
+    /// The sum of their dead letters.
+    pub durable_dead_letters: u64,
+    /// The durable subscriptions in name order. Of more than 1,000, those with dead letters or the largest backlogs.
     pub durable: Vec<DurableInfo>,
     /// The number of unreachable or congested brokers whose events some subscriber here still waits for.
     pub delayed_sources: u64,

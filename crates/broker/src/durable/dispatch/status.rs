@@ -140,9 +140,12 @@ impl Durables {
         status.counters.idempotency_keys_evicted = journal.evicted_keys();
         status.durable_subscriptions = subscriptions.len() as u64;
         status.durable_waiting = self.count_waiting(journal);
+        status.durable_dead_letters = subscriptions.values().map(|it| it.details.dead_letters).sum();
         let mut listed: Vec<(&Arc<str>, &Subscription)> = subscriptions.iter().collect();
         if listed.len() > MAX_LISTED {
-            listed.select_nth_unstable_by_key(MAX_LISTED, |(name, it)| (Reverse(it.waiting), *name));
+            listed.select_nth_unstable_by_key(MAX_LISTED, |(name, it)| {
+                (it.details.dead_letters == 0, Reverse(it.waiting), *name)
+            });
             listed.truncate(MAX_LISTED);
             listed.sort_unstable_by_key(|(name, _)| *name);
         }

@@ -1,6 +1,8 @@
 //! Tests the dashboard in a headless browser. Without a browser on `PATH` the tests are skipped, or fail if
 //! `ENROUTE_REQUIRE_TOOLS` is set.
 
+mod answers;
+
 use crate::mqtt::client::Client;
 use crate::site::{Site, soon, user};
 use enroute_node::{AccessRules, Node};
@@ -138,6 +140,29 @@ impl Browser {
         self.click("#login button").await;
     }
 
+    /// Tests a filter, and publishes until an event has arrived.
+    async fn test_filter(&mut self, filter: &str, publish: impl AsyncFn()) {
+        self.write("#filter", filter).await;
+        self.shows("#comb", filter.split(" AND ").last().unwrap()).await;
+        self.click("#try").await;
+        while self.text("#tried").await.starts_with("Waiting") {
+            publish().await;
+        }
+    }
+
+    async fn text(&mut self, element: &str) -> String {
+        self.get(&format!("document.querySelector({element:?}).textContent")).await.as_str().unwrap().to_owned()
+    }
+
+    /// Runs an action that makes the page load again, and waits for that.
+    async fn await_load(&mut self, action: impl FnOnce()) {
+        self.is_loaded = false;
+        action();
+        while !self.is_loaded {
+            self.read_message().await;
+        }
+    }
+
     /// Replaces the text of an input field.
     async fn write(&mut self, field: &str, text: &str) {
         self.get(&format!("document.querySelector({field:?}).select()")).await;
@@ -167,15 +192,11 @@ async fn people_see_the_network_and_try_a_filter() {
     browser.write("#filter", "dest > > 'Zürich'").await;
     browser.shows("#filter-says code", "dest > > 'Zürich'").await;
     assert_eq!(browser.get("document.querySelector('mark').innerText").await, ">");
-    browser.write("#filter", "dest = 'SFO' AND dep_delay >= 60").await;
+    let event = r#"{"dest":"SFO","dep_delay":75,"legs":[{"to":"<b>"}]}"#;
+    browser
+        .test_filter("dest = 'SFO' AND dep_delay >= 60", async || _ = site.call("POST /v1/events", "", event).await)
+        .await;
     browser.shows("#comb", "all of these").await;
-    browser.click("#try").await;
-    browser.shows("#tried", "Waiting for events").await;
-    let mut tried = "Waiting".to_owned();
-    while tried.starts_with("Waiting") {
-        site.call("POST /v1/events", "", r#"{"dest":"SFO","dep_delay":75,"legs":[{"to":"<b>"}]}"#).await;
-        tried = browser.get("document.querySelector('#tried').innerText").await.as_str().unwrap().to_owned();
-    }
     browser.shows("#example", "dep_delay 75").await;
     browser.shows("#example", r#"legs [{"to":"<b>"}]"#).await;
 
@@ -229,7 +250,7 @@ async fn login_requires_a_valid_token() {
     browser.shows("#login", "requires a token").await;
     browser.write("#token", "bob's").await;
     browser.click("#login button").await;
-    browser.shows("#login-problem", "invalid token").await;
+    browser.shows("#login-problem", "Invalid token").await;
     browser.write("#token", "ann's").await;
     browser.click("#login button").await;
     browser.shows("#about", "Standalone broker").await;
@@ -334,7 +355,7 @@ async fn check_rules_for_internals(browser: &mut Browser) {
         http publisher 127.0.0.1|mqtt $SYS|mqtt shared|mqtt retained messages|mqtt5 shared|enroute.revocations|\
         enroute.revocation IS NOT NULL|enroute.revocations IS NOT NULL|enroute.revocations_for = 'a'|\
         enroute.revocations_for IS NULL|enroute.not_for_maps IS NULL AND mqtt.retain = TRUE|enroute.failed = 'a'";
-    let rules = include_str!("../../page/internal.js");
+    let rules = include_str!("../../../page/internal.js");
     for text in texts.split('|') {
         let question = format!(
             "((byId, it) => {{ {rules}
