@@ -1,8 +1,7 @@
 //! The records in the network key's directory: the invitations and the revocations that the key has signed.
 //!
 //! The files are only appended to. A line of `invitations` has an invitation, which the holder's name may follow. A line
-//! of `revocations` has a revocation, as in the file of that name in a broker's data directory. A line of
-//! `site-regions` has a site's peer id, and the region of its hubs or `*` for all hubs.
+//! of `revocations` has a revocation, as in the file of that name in a broker's data directory.
 
 use crate::failure::{Context, Failure};
 use enroute_node::{Invitation, Invited, PeerId, read_invitation, read_revocation};
@@ -13,8 +12,6 @@ use std::path::Path;
 
 pub(super) const INVITATIONS: &str = "invitations";
 pub(crate) const REVOCATIONS: &str = "revocations";
-const SITE_REGIONS: &str = "site-regions";
-const ALL_HUBS: &str = "*";
 
 /// The latest invitation of a peer.
 pub(crate) struct Issued {
@@ -30,25 +27,6 @@ pub(crate) fn add_invitation(dir: &Path, line: &str, name: Option<&str>) -> Resu
 
 pub(crate) fn add_revocation(dir: &Path, line: &str) -> Result<(), Failure> {
     append(&dir.join(REVOCATIONS), line)
-}
-
-/// Records the region of some sites. `None` stands for all hubs.
-pub(crate) fn add_regions(
-    dir: &Path,
-    sites: impl Iterator<Item = PeerId>,
-    region: Option<&str>,
-) -> Result<(), Failure> {
-    let lines = Vec::from_iter(sites.map(|site| format!("{site} {}", region.unwrap_or(ALL_HUBS))));
-    append(&dir.join(SITE_REGIONS), &lines.join("\n"))
-}
-
-/// The last recorded region of each site.
-pub(crate) fn regions(dir: &Path) -> Result<BTreeMap<PeerId, Option<String>>, Failure> {
-    let parse = |line: &str| {
-        let (site, region) = line.split_once(char::is_whitespace)?;
-        Some((site.parse().ok()?, Some(region.trim().to_owned()).filter(|it| it != ALL_HUBS)))
-    };
-    Ok(read(&dir.join(SITE_REGIONS), "site with its region", parse)?.into_iter().collect())
 }
 
 /// A line of a file of invitations.
@@ -86,7 +64,7 @@ pub(crate) fn invitations(dir: &Path) -> Result<Vec<Issued>, Failure> {
 }
 
 /// Parses the lines of a file, except blank ones and comments. A file that does not exist has none.
-fn read<T>(path: &Path, what: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, Failure> {
+pub(crate) fn read<T>(path: &Path, what: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, Failure> {
     let bytes = match std::fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         result => result.context(format!("cannot read {}", path.display()))?,
@@ -102,7 +80,7 @@ fn read<T>(path: &Path, what: &str, parse: impl Fn(&str) -> Option<T>) -> Result
     parsed.collect()
 }
 
-fn append(path: &Path, line: &str) -> Result<(), Failure> {
+pub(crate) fn append(path: &Path, line: &str) -> Result<(), Failure> {
     let write = || {
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         // An editor may have left the last line without its end.

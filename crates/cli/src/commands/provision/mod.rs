@@ -8,6 +8,7 @@ mod hubs;
 mod list;
 mod migrate;
 mod regions;
+mod site_regions;
 mod sites;
 mod update;
 

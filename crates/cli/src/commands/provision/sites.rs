@@ -93,7 +93,7 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
     let members = members.collect::<Result<Vec<_>, _>>()?;
     record(&members, options.key.dir())?;
     if !fleet.regions.is_empty() {
-        records::add_regions(options.key.dir(), members.iter().map(|it| it.peer), options.region.as_deref())?;
+        super::site_regions::add(options.key.dir(), members.iter().map(|it| it.peer), options.region.as_deref())?;
     }
     files.keep()?;
 

@@ -1,6 +1,6 @@
 //! `enroute fleet update`: signs new rights and lists of hubs for many sites. Whatever is not given stays as it is.
 
-use super::{Fleet, SITES_TEAM, list, regions};
+use super::{Fleet, SITES_TEAM, list, regions, site_regions};
 use crate::clock::{since_epoch, unix_seconds};
 use crate::commands::network::records::{self, Issued};
 use crate::commands::network::renew::{check, is_named, label, renew};
@@ -63,7 +63,7 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
         records::add_invitation(dir, &invitations.join("\n"), None)?;
     }
     if let Some(region) = &options.region {
-        records::add_regions(dir, sites.iter().map(|it| it.invitation.peer), Some(region))?;
+        site_regions::add(dir, sites.iter().map(|it| it.invitation.peer), Some(region))?;
     }
     let mut output = Output::new();
     invitations.iter().chain(&lists).try_for_each(|line| output.line(line))?;
@@ -157,7 +157,7 @@ impl Options {
     /// The hubs of each site. Within a region, the sites begin with each hub in turn.
     fn spread(&self, sites: &[&Issued]) -> Result<Vec<Vec<Multiaddr>>, Failure> {
         let fleet = Fleet::read(self.key.dir())?;
-        let recorded = records::regions(self.key.dir())?;
+        let recorded = site_regions::read(self.key.dir())?;
         let mut turns = BTreeMap::new();
         let hubs_of = |site: &&Issued| {
             let peer = site.invitation.peer;
