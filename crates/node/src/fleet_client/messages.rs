@@ -3,13 +3,14 @@
 use crate::invitation::{HubList, Invited, SignedInvitation, read_invitation};
 use crate::neighbours::id_of;
 use bytes::Bytes;
-use enroute_client_core::conversion::{payload, topics};
+use enroute_client_core::conversion::{MessageOptions, payload, topics};
 use enroute_client_core::{ClientError, topic};
-use enroute_filter::{Event, Value};
-use enroute_types::attribute::{FLEET_LEVEL, MQTT_RETAIN};
+use enroute_filter::Event;
+use enroute_types::attribute::FLEET_LEVEL;
 use enroute_types::{BrokerId, Mode, Presence, SiteReport};
 use libp2p::PeerId;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 const STATE: &str = "state";
 const INVITATION: &str = "invitation";
@@ -108,6 +109,19 @@ fn topic_of(broker: BrokerId, kind: &str) -> String {
 /// A best-effort message. A durable one would make every hub a source that each site has to track.
 pub(super) fn retained(topic: &str, text: &str) -> Result<Event, ClientError> {
     let mut attributes = topics::envelope(topic, Mode::BestEffort).map_err(super::failed)?;
-    attributes.push((MQTT_RETAIN.to_owned(), Value::from(true)));
+    // This states the time too. Otherwise each hub would choose its own version, and all pairs would compare their maps.
+    attributes.extend(MessageOptions { is_retained: true, ..MessageOptions::default() }.attributes(Duration::ZERO));
     Ok(payload::event(attributes, Bytes::copy_from_slice(text.as_bytes())).map_err(super::failed)?.event)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enroute_types::attribute::{MQTT_AT, MQTT_RETAIN};
+
+    #[test]
+    fn a_state_has_the_same_version_at_every_hub() {
+        let event = State::default().to_event(BrokerId(1)).unwrap();
+        assert!(event.get(MQTT_RETAIN).is_some() && event.get(MQTT_AT).is_some(), "{event:?}");
+    }
 }
