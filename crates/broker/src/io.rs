@@ -422,7 +422,7 @@ pub enum Membership {
     },
     /// The renewed invitations that the driver now has for leaves, each with its peer id.
     Renewals(Vec<(String, LeafInvitation)>),
-    /// What the driver knows of a site's health and orders. It repeats this after each start.
+    /// A site's health and pending orders. The driver repeats them after each start.
     Reported {
         /// The site.
         leaf: BrokerId,

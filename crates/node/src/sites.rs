@@ -1,4 +1,4 @@
-//! What a hub's links, its clients and the [fleet's client](crate::fleet_client) share about the sites.
+//! The state of the sites that a hub's links, its clients and the [fleet's client](crate::fleet_client) share.
 
 use crate::invitation::HubList;
 use crate::neighbours::hub_choice::Progress;
@@ -16,7 +16,7 @@ const MAX_WORD_BYTES: usize = 40;
 /// The least time between two lists that a hub hands out, so that its sites do not all move at once.
 const LIST_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a site tells its hub. That of a healthy site without a list has only a few bytes.
+/// A site's report to its hub. It has only a few bytes if the site is healthy and has no list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Report {
@@ -54,7 +54,7 @@ pub(crate) struct Contact {
     pub(crate) report: Option<Report>,
 }
 
-/// Orders from an operator, and the taker of the number that were new.
+/// Orders from an operator, and the channel for the number that were new.
 pub(crate) type Application = (Vec<String>, oneshot::Sender<Result<u64, Refusal>>);
 
 #[derive(Default)]

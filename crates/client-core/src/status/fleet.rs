@@ -59,7 +59,7 @@ impl Client {
         StatusReport::from_json(&self.site_status_json(site).await?)
     }
 
-    /// The same as JSON, which the site has written and nobody has checked.
+    /// The same as JSON. The site has written it, and it is not validated.
     ///
     /// # Errors
     /// As [`Client::site_status`].

@@ -67,7 +67,7 @@ impl Order {
         }
     }
 
-    /// Of two orders with one topic, the one with the greater rank holds.
+    /// An order replaces one with the same topic and a lower rank.
     pub(super) fn rank(&self) -> (u64, u64) {
         match self {
             Order::Invitation(signed) => (signed.invitation.since, signed.invitation.until),

@@ -19,7 +19,7 @@ const FILE: &str = "hubs";
 const ATTEMPT_TIME: Duration = Duration::from_secs(30);
 const PROBLEM: &str = "new_hubs_unreachable";
 
-/// What the link to a hub tells the task.
+/// A message from the link to a hub.
 enum Input {
     /// The link has a path. The sender is dropped when the progress is current.
     Path(PeerId, oneshot::Sender<()>),

@@ -18,7 +18,7 @@ const RETRY_LINK_AGE: Duration = Duration::from_mins(2);
 /// The seconds between two attempts to return to a proven list.
 const RETURN_INTERVAL: u64 = 3_600;
 
-/// What a site reports of its lists. Each is named by its time of issue, and 0 stands for none.
+/// A site's report on its lists. Each list is identified by its time of issue, and 0 stands for none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Progress {

@@ -69,14 +69,14 @@ pub struct FleetBroker {
     pub backlog_at: Option<u64>,
     /// The age of a site's last durable event in the answering hub's archive.
     pub last_event_seconds: Option<u64>,
-    /// What a site has last told its hub.
+    /// The site's last report to its hub.
     #[serde(flatten)]
     pub report: SiteReport,
     /// Whether the site has yet to move to the latest list of hubs that was signed for it.
     pub has_pending_hubs: bool,
 }
 
-/// What a site has told its hub. It is empty unless that hub has the setting `site_reports`.
+/// A site's report to its hub. It is empty unless that hub has the setting `site_reports`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

@@ -12,7 +12,7 @@ use std::time::Duration;
 pub(crate) struct LastEvents(BTreeMap<BrokerId, (Time, Duration)>);
 
 impl LastEvents {
-    /// After a restart, the last entry of a leaf stands in for its last event.
+    /// After a restart, the last entry of a leaf is used instead of its last event.
     pub(super) fn open(journal: &Journal, cx: &Context) -> LastEvents {
         let ages = journal
             .archive()

@@ -1,4 +1,4 @@
-//! What the driver knows of the sites' health, and the sites whose entries it has yet to see. Only memory has both.
+//! The sites' health as the driver reports it, and the changed entries that it has not read yet. Neither is stored.
 
 use crate::context::Context;
 use crate::envelope::RosterEntry;

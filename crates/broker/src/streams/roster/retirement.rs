@@ -26,7 +26,7 @@ impl Listing<'_> {
         )))
     }
 
-    /// What a core broker may hold.
+    /// Describes the events, subscriptions and sessions that a core broker may hold.
     fn holdings(&self, entry: &RosterEntry) -> Option<String> {
         let Some(goodbye) = entry.final_goodbye() else {
             return Some("has vanished, and may hold durable events and durable subscriptions".to_owned());
