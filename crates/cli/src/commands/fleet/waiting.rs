@@ -78,7 +78,9 @@ async fn list(client: &Client, site: &FleetBroker, json: bool) -> Result<(), Fai
     let unknown =
         || Failure::new(format!("cannot list the events for {name}, because the hub does not know its topics"));
     let filter = readable(site).ok_or_else(unknown)?;
-    let (mut output, mut table, mut total) = (Output::new(), Table::new(&["id", "topic", "age"]), 0);
+    let mut output = Output::new();
+    let mut table = Table::new(&["id", "topic", "age"]);
+    let mut total = 0;
     let mut printed = Ok(());
     let add = |message: &Message| {
         let (id, topic) = (message.id().to_string(), topic_of(message));
