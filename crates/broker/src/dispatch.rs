@@ -198,7 +198,6 @@ impl Broker {
             Timer::Unreachable(_) => net.interest.check_waits(&net.router, &mut net.cx),
             Timer::Purge(broker) => {
                 self.net.router.purge(broker, &mut self.net.cx);
-                self.net.cx.confirmed.remove(&broker);
                 self.streams.note_purge(broker, &mut self.net);
                 self.drop_peer_state(broker);
                 self.net.interest.scopes_changed();
@@ -635,7 +634,7 @@ impl Broker {
         self.net.interest.on_channel_dropped(broker);
         self.net.interest.drop_remote_interest(broker);
         self.collect_garbage();
-        self.streams.remove_reader(broker);
+        self.streams.remove_reader(broker, &self.net);
         self.net.cx.timers.set(Timer::Resync(broker), None);
         self.on_peer_changed(broker);
     }

@@ -70,7 +70,10 @@ impl Streams {
         let is_doubtful = entry.previous.incarnation < entry.at.incarnation
             && self.readers.is_above_offer(entry.source, entry.at)
             && self.sources.serves((entry.source, Stream::Durable));
-        if is_new || is_doubtful || entry.kind == EntryKind::Diverged || self.replays.archive.lacks(entry.source) {
+        let is_handed_over = !self.replays.archive.covers(entry.source)
+            && self.journal.roster_record(entry.source).is_some_and(|it| it.entry.is_former_hub());
+        let may_be_covered = is_new || is_handed_over || self.replays.archive.lacks(entry.source);
+        if may_be_covered || is_doubtful || entry.kind == EntryKind::Diverged {
             self.replays.reclassify(entry.source, base!(self), net);
         }
         if entry.kind == EntryKind::Diverged {

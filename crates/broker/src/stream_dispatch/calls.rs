@@ -53,6 +53,9 @@ impl Streams {
     }
 
     pub(crate) fn note_purge(&mut self, broker: BrokerId, net: &mut Network) {
+        if !is_own_leaf(broker, net) {
+            net.cx.confirmed.remove(&broker);
+        }
         self.sources.note_purge(broker, &self.journal, &net.cx);
         self.sources.review_purged(broker, &self.journal, net);
     }
@@ -100,8 +103,11 @@ impl Streams {
         self.sources.prompt_unmet_readers(&mut self.pacer, net);
     }
 
-    pub(crate) fn remove_reader(&mut self, broker: BrokerId) {
-        self.sources.remove_reader(broker, &mut self.pacer);
+    pub(crate) fn remove_reader(&mut self, broker: BrokerId, net: &Network) {
+        self.sources.remove_reader(broker);
+        if !is_own_leaf(broker, net) {
+            self.sources.forget_peer(broker, &mut self.pacer);
+        }
     }
 
     /// Handles this broker's jump to a higher incarnation, which voids its prompts and the ids of its fetches.
@@ -295,4 +301,9 @@ impl Streams {
         self.sources.run_scopes.set(net.cx.own_stream(crate::envelope::Stream::Reliable), None, &net.cx);
         self.durables.on_log_gap(after, until, lower!(self), net);
     }
+}
+
+/// Whether a former core broker has become a leaf of this one. The state of that path outlives its routing record.
+fn is_own_leaf(broker: BrokerId, net: &Network) -> bool {
+    net.interest.leaves.link_to_source(broker).is_some()
 }

@@ -204,6 +204,9 @@ impl Streams {
                 // It may have been a hub.
                 self.update_followed(broker, net);
                 self.durables.forget_home(broker);
+                if self.replays.archive.knows(broker) {
+                    self.replays.reclassify(broker, base!(self), net);
+                }
             }
             self.watch_declared_run(broker, net);
             self.readers.end_at_goodbye(broker, &self.journal, &net.cx);

@@ -366,7 +366,10 @@ impl Streams {
         self.leaf_streams.forget_leaf(leaf);
         net.cx.delays.open.remove(&Waiter::Leaf(leaf, None));
         self.replays.end_standby(leaf);
-        net.cx.confirmed.remove(&leaf);
+        // The leaf may have become a core broker before its last path has ended.
+        if net.router.topology().route(leaf).is_none() {
+            net.cx.confirmed.remove(&leaf);
+        }
         self.old_leaves.forget(leaf);
         self.replays.end_replays(Namespace::of_leaf(leaf), base!(self), net);
         self.reliable_feeds.end_replays(Namespace::of_leaf(leaf), base!(self), net);

@@ -1,5 +1,6 @@
 //! Copies the archives of the other hubs, which [serve](super::serve) them page by page.
 
+use super::serve::is_earlier_round;
 use super::turns::Turn;
 use super::{Archive, Hub};
 use crate::context::Context;
@@ -52,7 +53,8 @@ pub(super) struct Following {
 impl Following {
     /// Adds a chunk to the page that is arriving, and returns whether it belongs there.
     fn add_chunk(&mut self, round: Position, offset: usize, bytes: &[u8], now: Time) -> bool {
-        if offset == 0 {
+        // A page that a later one has overtaken on a new route would bring back an outdated state of its hub.
+        if offset == 0 && !is_earlier_round(round, self.partial.round) {
             self.partial = PartialPage { round, bytes: Vec::new(), began: now };
         }
         let is_next = self.partial.round == round && self.partial.bytes.len() == offset && offset <= content::MAX_CLAIM;

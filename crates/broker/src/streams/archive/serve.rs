@@ -25,6 +25,8 @@ use bytes::Bytes;
 use std::time::Duration;
 
 const CHUNK_BYTES: usize = 16 << 10;
+/// The numbers of pages start over after this many.
+const ROUNDS: u64 = 1 << 30;
 pub(crate) const COMPARISON_INTERVAL: Duration = Duration::from_secs(10);
 /// A page with an event of this age may be the first that a follower gets after a pause, so this hub's time precedes it.
 const BACKLOG_AGE: Duration = Duration::from_secs(2);
@@ -304,7 +306,7 @@ impl Archive {
     ) {
         page.is_end = page.until == self.last();
         page.progress = self.tell_progress(id, page.is_end, journal, net);
-        self.rounds = self.rounds % (1 << 30) + 1;
+        self.rounds = self.rounds % ROUNDS + 1;
         let follower = &mut self.hubs.entry(id).or_default().follower;
         follower.round = self.rounds;
         follower.last_page = if page.is_end { LastPage::End } else { LastPage::Partial };
@@ -336,4 +338,9 @@ impl Archive {
             send_in_order(id, chunk, pacer, net);
         }
     }
+}
+
+/// Whether a hub has sent the page of one round before that of another.
+pub(super) fn is_earlier_round(round: Position, other: Position) -> bool {
+    is_same_run(round, other) && (1..ROUNDS / 2).contains(&other.number.saturating_sub(round.number))
 }

@@ -346,13 +346,12 @@ impl Sources {
     }
 
     /// Removes a reader that has a new incarnation or has been unreachable for too long.
-    pub(crate) fn remove_reader(&mut self, broker: BrokerId, pacer: &mut Pacer) {
+    pub(crate) fn remove_reader(&mut self, broker: BrokerId) {
         let origins: SmallVec<Origin, 2> = self.streams.origins().collect();
         for origin in origins {
             self.streams[origin].readers.remove(&broker);
             self.reminders.set((broker, origin), None);
         }
-        self.forget_peer(broker, pacer);
     }
 
     /// Removes all readers, because this broker starts a new incarnation.

@@ -73,7 +73,7 @@ fn a_paused_response_ends_with_its_outbox() {
         |sources, outlets, net| sources.on_route_changed(PEER, outlets, net),
         |sources, outlets, net| sources.on_probe_due(PEER, Stream::Reliable, outlets, net),
         |sources, outlets, net| sources.forget_path(outlets.pacer, outlets.journal, &mut net.cx),
-        |sources, outlets, _| sources.remove_reader(PEER, outlets.pacer),
+        |sources, outlets, _| sources.forget_peer(PEER, outlets.pacer),
     ];
     for end in endings {
         let (mut around, net) = (Surroundings::default(), &mut network());

@@ -46,6 +46,12 @@ impl Replays {
         if source == own || !self.archive.is_active() && !self.archive.covers(source) {
             return;
         }
+        let former_hub = base.journal.roster_record(source).map(|it| &it.entry).filter(|it| it.is_former_hub());
+        // Such a source was direct as a hub, and it may have left before its new offer has arrived here.
+        let is_outdated = |(proxy, prompt): &(BrokerId, Position)| {
+            *proxy == source && former_hub.is_some_and(|it| prompt.incarnation < it.incarnation)
+        };
+        let offer = offer.filter(|it| !is_outdated(it));
         let is_archived = match offer {
             Some((proxy, prompt)) => {
                 proxy != source && (proxy == own || self.archive.follows(proxy)) && Pushes::of(prompt) == Pushes::All
@@ -53,7 +59,7 @@ impl Replays {
             None => {
                 self.archive.covers(source)
                     || self.archive.lacks(source)
-                    || head.is_some() && !self.archive.knows(source)
+                    || head.is_some() && (!self.archive.knows(source) || former_hub.is_some())
             }
         };
         let has_room = base.journal.archive().heads.len() < net.cx.config.brokers;
@@ -65,6 +71,10 @@ impl Replays {
             base.pacer.send_signal(source, (source, Stream::Durable), Signal::Rejoin(head.at), net);
         }
         self.unarchived.extend(is_covered.then_some(source));
+        if is_covered && self.archive.knows(source) && !self.archive.covers(source) {
+            // A replay that waits for this source no longer asks it, so no response would end its wait.
+            self.check_replays_soon(&mut net.cx);
+        }
         if self.archive.set_covered(source, is_covered)
             && !base.readers.is_source_retired(source, base.journal, &net.cx)
         {
