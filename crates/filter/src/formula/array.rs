@@ -151,7 +151,7 @@ impl Quantifier {
 
     /// Returns whether a text has one of the needles, or there are none.
     pub(crate) fn has_needle_in(&self, text: &str) -> bool {
-        self.needles.is_empty() || self.needles.iter().any(|needle| text.contains(needle.as_str()))
+        has_needle(&self.needles, text)
     }
 
     pub(super) fn evaluate(&self, event: &Event, cache: &mut ArrayCache) -> Option<bool> {
@@ -170,6 +170,11 @@ impl Quantifier {
             Quantity::All => elements.all(matches),
         })
     }
+}
+
+/// See [`Quantifier::has_needle_in`].
+pub(super) fn has_needle(needles: &[String], text: &str) -> bool {
+    needles.is_empty() || needles.iter().any(|needle| text.contains(needle.as_str()))
 }
 
 impl FormulaTest {
@@ -232,7 +237,7 @@ impl ArrayCache {
     }
 
     /// Returns the elements of the array `text`, which is the value of the event's `attribute`.
-    fn elements(&mut self, event: &Event, attribute: &str, text: &str) -> Option<&mut [Element]> {
+    pub(super) fn elements(&mut self, event: &Event, attribute: &str, text: &str) -> Option<&mut [Element]> {
         if !self.event.as_ref().is_some_and(|known| std::ptr::eq(&known.as_bytes()[..], &event.as_bytes()[..])) {
             self.arrays.clear();
             self.event = Some(event.clone());
@@ -247,7 +252,7 @@ impl ArrayCache {
 
 /// One element of an array.
 #[derive(Clone, Debug)]
-struct Element {
+pub(super) struct Element {
     /// The element's place in the array's text.
     range: Range<usize>,
     /// Set when a test first reads the element.
@@ -262,8 +267,13 @@ struct Flattened {
 }
 
 impl Element {
+    /// Returns the length of the element's text.
+    pub(super) fn len(&self) -> usize {
+        self.range.len()
+    }
+
     /// Returns the element as an event, with the cache of its own arrays.
-    fn open(&mut self, array: &str) -> Option<(&Event, &mut ArrayCache)> {
+    pub(super) fn open(&mut self, array: &str) -> Option<(&Event, &mut ArrayCache)> {
         let flatten = || Flattened { event: element_event(&array[self.range.clone()]), cache: ArrayCache::default() };
         let Flattened { event, cache } = self.flattened.get_or_insert_with(flatten);
         Some((event.as_ref()?, cache))

@@ -2,7 +2,7 @@
 
 use super::check::Compiled;
 use super::predicate::Requirement;
-use super::{FormulaTest, Operation, Step};
+use super::{FormulaTest, Operation, Quantifier, Step};
 use crate::{Class, Conjunction, Test};
 
 /// The most elements that a KiB of an array can hold, as in `[0,0,0]`.
@@ -20,10 +20,42 @@ const SPLIT_ARRAY: u64 = 2_000;
 const FLATTEN_ARRAY: u64 = 10_000;
 
 /// A number of steps that is linear in the size of the event.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Cost {
     fixed: u64,
     per_kib: u64,
+}
+
+impl Cost {
+    fn steps(self, bytes: usize) -> u64 {
+        self.fixed + self.per_kib.saturating_mul(bytes as u64).div_ceil(1024)
+    }
+}
+
+/// The work of a quantifier, apart from parsing its array.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct ElementCost {
+    search: Cost,
+    body: Cost,
+}
+
+impl ElementCost {
+    pub(super) fn of(quantifier: &Quantifier) -> ElementCost {
+        ElementCost {
+            search: Cost { fixed: 0, per_kib: quantifier.needles.len() as u64 * SCAN_STRING },
+            body: quantifier.body.conjunctions().iter().map(of_conjunction).sum(),
+        }
+    }
+
+    /// Returns the steps for finding the needles in an array of this length.
+    pub(super) fn of_search(self, bytes: usize) -> u64 {
+        self.search.steps(bytes)
+    }
+
+    /// Returns the steps for evaluating the body on an element of this length.
+    pub(super) fn of_element(self, bytes: usize) -> u64 {
+        self.body.steps(bytes)
+    }
 }
 
 impl std::iter::Sum for Cost {
@@ -40,8 +72,7 @@ impl FormulaTest {
     /// is one arithmetic step, which takes roughly 10 ns. The result is linear in `attribute_bytes`, and independent of
     /// it for arithmetic on numbers.
     pub fn cost(&self, attribute_bytes: usize) -> u64 {
-        let Cost { fixed, per_kib } = of_test(self);
-        fixed + per_kib.saturating_mul(attribute_bytes as u64).div_ceil(1024)
+        of_test(self).steps(attribute_bytes)
     }
 }
 
@@ -79,9 +110,8 @@ fn of_step(step: &Step) -> Cost {
         Step::Size(_) => (10, SPLIT_ARRAY),
         Step::Index(index) => (30 * index.path.len() as u64, FLATTEN_ARRAY + SPLIT_ARRAY * index.path.len() as u64),
         Step::Quantifier(quantifier) => {
-            let body: Cost = quantifier.body.conjunctions().iter().map(of_conjunction).sum();
-            let search = quantifier.needles.len() as u64 * SCAN_STRING;
-            (10, search + FLATTEN_ARRAY + body.fixed * MAX_ELEMENTS_PER_KIB + body.per_kib)
+            let ElementCost { search, body } = ElementCost::of(quantifier);
+            (10, search.per_kib + FLATTEN_ARRAY + body.fixed * MAX_ELEMENTS_PER_KIB + body.per_kib)
         }
     };
     Cost { fixed, per_kib }

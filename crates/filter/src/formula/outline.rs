@@ -18,7 +18,7 @@ const WIDE_LANES: usize = 64;
 const MEDIUM_LANES: usize = 16;
 const NARROW_LANES: usize = 4;
 /// Integers up to this magnitude are exact as floats.
-const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
+pub(super) const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
 
 /// The shape of expression tests with their constants removed, such as `price * _ > qty + _`. Tests that share an
 /// outline can be evaluated as a batch.

@@ -6,6 +6,7 @@
 //! - `literals` serve patterns in the covering forest.
 //! - `searches` serve patterns, regular expressions, words, folded strings and `ANY` in the matcher.
 //! - `bodies` serve an `ANY` that has a range or several tests.
+//! - A [`Threshold`] serves the quantifiers that differ only in the number with which they compare.
 //! - `entries` give the alternatives of a nested filter their own keys.
 //!
 //! Any other test on an expression gets its keys from its [bounds](crate::FormulaTest::bounds).
@@ -19,6 +20,7 @@ mod literals;
 mod search;
 mod tree;
 
+pub use crate::formula::{Extreme, Threshold, Walk};
 pub use arrays::Scope;
 pub use bodies::Body;
 pub use cells::{Cell, Grid, Grids, cells};
