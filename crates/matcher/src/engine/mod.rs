@@ -10,7 +10,8 @@
 //!   dictionary codes ([`predicates::dictionary`]). A constraint that codes cannot express is stored once and evaluated
 //!   in full ([`predicates::sets`]). Patterns, regular expressions and words are found by their literals ([`text`]).
 //!   Membership in an array is an equality with any of its elements ([`predicates::elements`]).
-//!   The bodies of `ANY` have indexes of their own ([`quantifiers`]). [`predicates::translate`] lists the cases.
+//!   The bodies of `ANY` have indexes of their own, and their thresholds apply to an array's greatest or least value
+//!   ([`quantifiers`]). [`predicates::translate`] lists the cases.
 //! - **Statistics.** Each slot has a *histogram* that divides its codes into at most 253 *buckets* of about equal
 //!   probability ([`statistics`]), based first on operands and later on events. A *position* refines a bucket to 16
 //!   bits. Histograms are replaced in generations, and a *view* is one slot's histogram for the even or the odd
@@ -238,8 +239,7 @@ impl Enindex {
     fn translate(&mut self, conjunction: &Conjunction, searches: &[Search]) -> (PerPredicate<Predicate>, Vec<f64>) {
         let need = if self.row_count < MAX_SCANNED_ROWS { Need::Little } else { Need::Usual };
         let (predicates, constants) = self.translator().acquire_all(conjunction, searches, need);
-        let could_be_key = conjunction.formulas().iter().any(|test| test.formula().is_without_constants());
-        if constants.is_empty() || !could_be_key || !self.is_crowded(&predicates) {
+        if constants.is_empty() || !self.is_crowded(conjunction, &predicates) {
             return (predicates, constants);
         }
         let with_keys = self.translator().acquire_all(conjunction, searches, Need::Crowded);
@@ -417,7 +417,7 @@ impl Enindex {
             let header = Header::of(row);
             if header.has_variants() {
                 let variants = &self.sets.formulas.variants[header.subscriber()];
-                variants.matches(&self.sets.formulas, &state.inputs, room, marks, out);
+                variants.matches(&self.sets.formulas, &evaluator.inputs, room, marks, out);
             } else if header.is_shared() {
                 state.tags.push(header.subscriber());
             } else if header.is_alone() || marks.report(header.subscriber()) {
@@ -477,7 +477,7 @@ impl Enindex {
             if header.has_variants() {
                 if satisfies() {
                     let variants = &self.sets.formulas.variants[header.subscriber()];
-                    variants.interested(&self.sets.formulas, &state.inputs, room, |owner| {
+                    variants.interested(&self.sets.formulas, &evaluator.inputs, room, |owner| {
                         if marks.report(owner) {
                             out.push(self.subscribers.owner(owner));
                         }

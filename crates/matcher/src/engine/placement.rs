@@ -20,6 +20,7 @@ use super::subscribers::variants::Variants;
 use super::text::NODES_PER_ROW;
 use super::{Enindex, PerPredicate, is_same};
 use enroute_collections::hash_number;
+use enroute_filter::Conjunction;
 use std::sync::PoisonError;
 
 /// During a change of generation, an insertion reposts this many entries, plus the remaining entries of the last
@@ -38,6 +39,8 @@ const ROWS_PER_DRIFT_STEP: usize = 32;
 const MIN_GENERATION_SIZE: usize = 256;
 /// Bitmaps are faster than a key that a larger share of events has.
 const DENSE_PROBABILITY: f32 = 0.1;
+/// A key that a larger share of events has does not tell tenants apart.
+const COMMON_PROBABILITY: f32 = 0.6;
 /// Bitmaps rule out too few entries that have fewer predicates. Unit tests use shorter filters.
 const MIN_DENSE_PREDICATES: usize = if cfg!(test) { 1 } else { 3 };
 /// A bucket range is preferred to an equality only if it is this many times rarer. An event has one list for its value,
@@ -108,15 +111,24 @@ impl Enindex {
         rated
     }
 
-    /// Returns whether an event would meet too many outlines beside that of a new entry with these predicates.
-    pub(super) fn is_crowded(&mut self, predicates: &[Predicate]) -> bool {
+    /// Returns whether an event would meet too many outlines beside that of a new entry, which computed attributes could
+    /// replace. The last of its predicates is the outline.
+    pub(super) fn is_crowded(&mut self, conjunction: &Conjunction, predicates: &[Predicate]) -> bool {
+        let Some(outline) = predicates.last().map(|predicate| predicate.words[2]) else { return false };
+        let has_formula = conjunction.formulas().iter().any(|test| test.formula().is_without_constants());
+        if !has_formula && self.sets.formulas.extremes_of(outline).next().is_none() {
+            return false;
+        }
         let hash = self.hash_predicates(predicates.iter().copied());
         if let Some(row) = self.by_predicates.find(hash, |row| is_same(self.rows.row(row), predicates)) {
-            return self.variants(row).is_some_and(Variants::is_full);
+            let is_full = self.variants(row).is_some_and(Variants::is_full);
+            return is_full && (has_formula || self.is_often_met(predicates, true));
+        }
+        if !has_formula {
+            return self.is_often_met(predicates, false);
         }
         // A computed attribute costs all events with its source, so it must replace many rows.
-        let outline = predicates.last().filter(|predicate| predicate.kind == Kind::Outline);
-        if outline.is_none_or(|it| self.sets.formulas.users_of_outline(it.words[2]) < CROWDED_OUTLINE_ROWS) {
+        if self.sets.formulas.users_of_outline(outline) < CROWDED_OUTLINE_ROWS {
             return false;
         }
         let rated = self.rate_new(predicates);
@@ -124,6 +136,17 @@ impl Enindex {
         // The entries of a frequent key may be under cells, under searches or in bitmaps instead.
         let is_frequent = key.probability > DENSE_PROBABILITY && self.row_count >= MIN_GENERATION_SIZE;
         is_frequent || self.load_of(&rated, key) >= CROWDED_OUTLINE_ROWS
+    }
+
+    /// Returns whether so many events would meet the rows under an entry's key that every event may as well parse its
+    /// array. That costs far more than a formula does. `is_full` says that the entry's own row has many variants.
+    fn is_often_met(&mut self, predicates: &[Predicate], is_full: bool) -> bool {
+        let rated = self.rate_new(predicates);
+        let (key, _) = self.choose_key(&rated);
+        let is_exact = rated.get(key.index).is_some_and(|it| self.has_exact_key(it));
+        let rows = if is_exact && key.probability > COMMON_PROBABILITY { 1 } else { CROWDED_OUTLINE_ROWS };
+        key.probability > DENSE_PROBABILITY
+            && (is_full || self.load_of(&rated, key) >= rows || self.is_dense(&rated, key.probability, 0.0))
     }
 
     /// Stores and posts a new entry. If its `last` predicate is an outline, `constants` belong to it.

@@ -6,6 +6,7 @@ mod checked;
 mod cliffs;
 mod clustered;
 mod documents;
+mod extremes;
 mod formulas;
 mod inputs;
 mod large;

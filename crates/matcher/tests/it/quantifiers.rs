@@ -5,7 +5,7 @@ use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use enroute_testkit::{Random, seed, size};
 
-fn pick(random: &mut Random, list: &str) -> String {
+pub(crate) fn pick(random: &mut Random, list: &str) -> String {
     random.pick(&Vec::from_iter(list.split(';'))).replace('#', &random.below(8).to_string())
 }
 
@@ -37,7 +37,7 @@ fn filter(random: &mut Random) -> Filter {
     Filter::parse(&Vec::from_iter(shape.split(' ').map(expand)).join(" ")).unwrap()
 }
 
-fn array(random: &mut Random, depth: u64) -> String {
+pub(crate) fn array(random: &mut Random, depth: u64) -> String {
     let count = random.below(3 + 2 * depth);
     let element = |_| match random.below(6) {
         0 if depth > 0 => array(random, depth - 1),

@@ -1,6 +1,7 @@
 //! Evaluates searches and tests on formulas for the candidates that need them.
 
 use crate::engine::predicates::formulas::StoredTest;
+use crate::engine::predicates::inputs::InputValues;
 use crate::engine::quantifiers::Results;
 use crate::engine::text::TextScratch;
 use enroute_filter::{ArrayCache, Event, Formula, FormulaTest, Value};
@@ -16,6 +17,7 @@ pub(crate) struct Evaluator {
     pub(crate) arrays: ArrayCache,
     pub(crate) quantifiers: Results,
     pub(crate) meter: Meter,
+    pub(in crate::engine) inputs: InputValues,
     /// Changes must go through [`Evaluator::text`].
     pub(crate) text: TextScratch,
     /// The result of each test, by its number.
@@ -49,6 +51,12 @@ impl Meter {
             self.spent += cost.steps(input_bytes(formula, event));
         }
         self.spent <= limit
+    }
+
+    /// Returns the steps that are left for evaluating bodies. That is charged for its worst case, so half of all steps
+    /// are reserved for their indexes.
+    pub(crate) fn left_outside_indexes(&self, max_steps: u64) -> u64 {
+        (max_steps / 2).saturating_sub(self.spent)
     }
 }
 
@@ -84,6 +92,7 @@ impl Evaluator {
     /// Forgets the previous event.
     #[inline]
     pub(super) fn begin(&mut self) {
+        self.inputs.clear();
         if self.is_used {
             self.clear();
         }

@@ -9,13 +9,13 @@ use super::postings::keys::view;
 use super::predicates::codes::{Key, code_of, head_code, implied_key, implied_low, number_of, time_of, with_low};
 use super::predicates::dictionary::{Text, UNKNOWN};
 use super::predicates::elements::{self, Elements, TextBuffer};
-use super::predicates::inputs::InputValues;
 use super::predicates::sets::Sets;
 use super::predicates::slots::{Aspect, NO_SLOT, Slots};
-use super::quantifiers::{Reader, as_quantifier};
-use super::rows::{HEADER, Header, Kind};
+use super::quantifiers::{Reader, as_quantifier, read_extreme};
+use super::rows::{self, HEADER, Header, Kind};
 use super::simd::{set_bits, take_ids};
 use super::subscribers::owner_tag::OwnerTag;
+use super::subscribers::variants::Span;
 use crate::SubscriptionId;
 use enroute_collections::{Order, prefetch, prefetch_all};
 use enroute_filter::{Event, Number, RawText, RawValue, Value, ValueRef};
@@ -76,7 +76,6 @@ pub(crate) struct EventState {
     pub(super) elements: Elements,
     /// The values of computed attributes, sorted by their attribute numbers.
     pub(super) computed_values: Vec<(u32, Value)>,
-    pub(super) inputs: InputValues,
 }
 
 /// The current generation of histograms.
@@ -133,7 +132,7 @@ impl EventState {
         if !self.arrays.is_empty() {
             self.read_elements(event, slots, evaluator);
         }
-        if sets.formulas.has_slots() {
+        if sets.formulas.has_slots() || sets.extremes.keys > 0 {
             self.read_formulas(event, slots, sets, evaluator);
         }
         while let Some(attribute) = self.quantified.pop() {
@@ -226,7 +225,27 @@ impl EventState {
                 self.computed_values.push((*attribute, value));
             }
         }
+        if sets.extremes.keys > 0 {
+            self.read_extremes(event, slots, sets, evaluator);
+        }
         self.computed_values.order_by_key(|(attribute, _)| *attribute);
+    }
+
+    /// Fills in the slots of the extremes that have one.
+    #[inline(never)]
+    fn read_extremes(&mut self, event: &Event, slots: &Slots, sets: &Sets, evaluator: &mut Evaluator) {
+        for index in 0..self.sources.len() {
+            for &number in sets.extremes.of_array(self.sources[index]) {
+                let attribute = sets.extremes.attribute(number);
+                let slot = slots.attribute_at(attribute).slot(Aspect::Number);
+                if slot != NO_SLOT {
+                    let span = sets.extremes.keys_of(number);
+                    let value = read_extreme(number, span, event, sets, evaluator).to_value().to_value();
+                    self.set_key(slot, raw(&value));
+                    self.computed_values.push((attribute, value));
+                }
+            }
+        }
     }
 
     /// Fills in the slots of one attribute.
@@ -234,7 +253,7 @@ impl EventState {
     fn read_value(&mut self, number: u32, value: RawValue<'_>, slots: &Slots, sets: &Sets, evaluator: &mut Evaluator) {
         let attribute = slots.attribute_at(number);
         if attribute.is_formula_input {
-            self.inputs.set(number, value);
+            evaluator.inputs.set(number, value);
         }
         if attribute.is_source {
             self.sources.push(number);
@@ -388,7 +407,6 @@ impl EventState {
         self.elements.clear();
         self.computed_values.clear();
         self.sources.clear();
-        self.inputs.clear();
         self.has_inexact = false;
     }
 
@@ -457,9 +475,12 @@ impl EventState {
                 }
                 // An outline is always last. In a shared row, the variants evaluate it.
                 Kind::Outline => {
+                    if !sets.extremes.is_empty() {
+                        read_extremes_of_row(Header::of(row), rest[3], &rest[4..], event, sets, evaluator);
+                    }
                     return is_within
                         && (Header::of(row).is_shared()
-                            || sets.formulas.passes_outline(rest[3], &rest[4..], &self.inputs));
+                            || sets.formulas.passes_outline(rest[3], &rest[4..], &evaluator.inputs));
                 }
                 Kind::Mask | Kind::WideMask => {
                     let words = &rest[1..kind.words()];
@@ -493,7 +514,30 @@ impl EventState {
     }
 }
 
-fn raw(value: &Value) -> RawValue<'_> {
+/// Computes the extremes in the outline of a row, as far as its constants or those of its variants need.
+#[inline(never)]
+fn read_extremes_of_row(
+    header: Header<'_>,
+    outline: u32,
+    constants: &[u32],
+    event: &Event,
+    sets: &Sets,
+    evaluator: &mut Evaluator,
+) {
+    for number in sets.formulas.extremes_of(outline) {
+        let span = match header.is_shared() {
+            true => sets.formulas.variants[header.subscriber()].span,
+            false => rows::constants(constants).fold(Span::default(), Span::including),
+        };
+        let before = evaluator.meter.spent;
+        read_extreme(number, span, event, sets, evaluator);
+        if evaluator.meter.spent > before {
+            evaluator.charges.push((evaluator.row, evaluator.meter.spent - before));
+        }
+    }
+}
+
+pub(super) fn raw(value: &Value) -> RawValue<'_> {
     match value {
         Value::Bool(bool) => RawValue::Bool(*bool),
         Value::Int(int) => RawValue::Int(*int),

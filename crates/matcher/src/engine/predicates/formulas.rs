@@ -41,7 +41,7 @@ const EARLY_FORMULAS: usize = 4;
 /// Up to this many variants are all tested, even if they are sorted.
 const MAX_LINEAR_TESTS: usize = 64;
 /// The length of a computed attribute's name.
-const NAME_BYTES: usize = 256;
+pub(crate) const NAME_BYTES: usize = 256;
 
 /// All formulas in use, and the tests on those that are not computed attributes.
 #[derive(Clone, Debug, Default)]
@@ -204,13 +204,27 @@ impl Formulas {
         number
     }
 
-    /// Drops a reference to an outline.
-    pub(crate) fn release_outline(&mut self, number: u32, slots: &mut Slots) {
+    /// Drops a reference to an outline. Calls `released` with each extreme that it no longer reads.
+    pub(crate) fn release_outline(
+        &mut self,
+        number: u32,
+        slots: &mut Slots,
+        mut released: impl FnMut(u32, &mut Slots),
+    ) {
         if self.outlines.release(number) {
             for input in &self.outline_inputs[number] {
                 slots.release_attribute(input.attribute);
+                if let Some(extreme) = input.extreme {
+                    released(extreme, slots);
+                }
             }
         }
+    }
+
+    /// Returns the numbers of the extremes that an outline reads.
+    #[inline]
+    pub(crate) fn extremes_of(&self, outline: u32) -> impl Iterator<Item = u32> {
+        self.outline_inputs[outline].iter().filter_map(|input| input.extreme)
     }
 
     /// Drops a reference to a test and to its formula.

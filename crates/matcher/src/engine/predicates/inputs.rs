@@ -1,12 +1,15 @@
 //! The values that an event supplies to the outlines of formulas.
 
 use super::slots::Slots;
+use crate::engine::event::raw;
 use enroute_filter::{Number, Outline, RawValue, Timestamp};
 
 /// One occurrence of an attribute in an outline.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Input {
     pub(crate) attribute: u32,
+    /// The number of its [extreme](crate::engine::quantifiers::Extremes), if it is one.
+    pub(crate) extreme: Option<u32>,
     /// Whether the next input is subtracted from this one, in which case both may be times.
     starts_difference: bool,
 }
@@ -17,7 +20,7 @@ impl Input {
         let inputs = outline.attributes().map(|name| {
             let attribute = slots.acquire_attribute(name);
             slots.attribute_mut(attribute).is_formula_input = true;
-            Input { attribute, starts_difference: false }
+            Input { attribute, extreme: slots.attribute_at(attribute).extreme, starts_difference: false }
         });
         let mut inputs: Box<[Input]> = inputs.collect();
         for index in outline.differences() {
@@ -58,6 +61,11 @@ impl InputValues {
             RawValue::Bool(_) | RawValue::String(_) => return,
         }
         self.filled.push(attribute);
+    }
+
+    /// Sets or replaces the value of a computed attribute.
+    pub(crate) fn set_number(&mut self, attribute: u32, number: Number) {
+        self.set(attribute, raw(&number.to_value().to_value()));
     }
 
     /// Returns the number for one of an outline's inputs.

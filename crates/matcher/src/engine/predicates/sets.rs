@@ -3,7 +3,7 @@
 
 use super::formulas::Formulas;
 use super::slots::Slots;
-use crate::engine::quantifiers::{Quantifiers, as_quantifier};
+use crate::engine::quantifiers::{Extremes, Quantifiers, as_quantifier};
 use crate::engine::text::{Rating, Searches};
 use enroute_collections::{Directory, Pages};
 use enroute_filter::{Constraint, Test};
@@ -25,6 +25,7 @@ pub(crate) struct Sets {
     by_constraint: Directory,
     pub(crate) searches: Searches,
     pub(crate) quantifiers: Quantifiers,
+    pub(crate) extremes: Extremes,
     pub(crate) formulas: Formulas,
 }
 
@@ -105,6 +106,7 @@ impl Sets {
             + self.by_constraint.memory_usage()
             + self.searches.memory_usage()
             + self.quantifiers.memory_usage()
+            + self.extremes.memory_usage()
             + self.formulas.memory_usage()
             + self.tests.iter().map(test).sum::<usize>()
     }

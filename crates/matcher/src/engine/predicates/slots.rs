@@ -81,6 +81,8 @@ pub(crate) struct Attribute {
     pub(crate) is_source: bool,
     /// The number of its formula, if it is itself computed.
     pub(crate) formula: Option<u32>,
+    /// The number of its [extreme](crate::engine::quantifiers::Extremes), if it is computed from the elements of an array.
+    pub(crate) extreme: Option<u32>,
     /// Whether outlines need the attribute's number or time.
     pub(crate) is_formula_input: bool,
 }
@@ -276,6 +278,7 @@ impl Slots {
             has_searches: false,
             is_source: false,
             formula: None,
+            extreme: None,
             is_formula_input: false,
         };
         let number = self.attributes.insert(attribute);
@@ -413,6 +416,10 @@ impl Attribute {
         self.head == head
             && self.name.len() == name.length()
             && (name.length() <= HEAD_BYTES || *self.name.as_bytes() == *name.as_bytes())
+    }
+
+    pub(crate) fn has_one_user(&self) -> bool {
+        self.users == 1
     }
 
     #[inline]

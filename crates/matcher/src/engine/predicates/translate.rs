@@ -13,6 +13,7 @@
 //! | patterns with literals | `Search` with the number of their [search](crate::engine::text) |
 //! | arrays with one given element | `Element` with its dictionary code |
 //! | arrays with an element that matches a filter | `Search` with the number of their [quantifier](crate::engine::quantifiers) |
+//! | arrays with a threshold that filters vary | an outline or a range of keys, on their [extreme](crate::engine::quantifiers::Extremes) |
 //! | anything else | the range of codes that may pass, and a test |
 //!
 //! [`super::formulas`] describes the translation of formulas.
@@ -21,12 +22,14 @@ use super::codes::{Key, code_of, implied_low, is_least_of_code, string_code};
 use super::elements::{self, TextBuffer};
 use super::formulas::{Evaluation, Promotion};
 use super::sets::Sets;
-use super::slots::{Aspect, Slot, Slots};
+use super::slots::{Aspect, Attribute, Slot, Slots};
 use crate::engine::PerPredicate;
 use crate::engine::quantifiers::QUANTIFIER;
 use crate::engine::rows::{Kind, Predicate};
-use enroute_filter::keys::{Body, Search, Searched, add_bound, is_computed_equality, is_computed_key, searches};
-use enroute_filter::{Class, Conjunction, Constraint, FormulaTest, Outline, Test, ValueSet};
+use enroute_filter::keys::{
+    Body, Search, Searched, Threshold, add_bound, is_computed_equality, is_computed_key, searches,
+};
+use enroute_filter::{Class, Conjunction, Constraint, Event, FormulaTest, Outline, Test, ValueSet};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -41,6 +44,14 @@ pub(crate) enum Need {
     Usual,
     /// The entry's other tests would leave too many candidates.
     Crowded,
+}
+
+/// A test that is compared with an extreme.
+struct Chosen {
+    /// Its place among the tests of its conjunction.
+    place: usize,
+    extreme: u32,
+    threshold: Threshold,
 }
 
 /// Creates predicates from constraints, and releases the slots, codes and tests that they use.
@@ -91,11 +102,26 @@ impl Translator<'_> {
         if conjunction.formulas().is_empty() && further.is_empty() {
             return (conjunction.constraints().iter().map(|constraint| self.acquire(constraint)).collect(), Vec::new());
         }
-        let (mut predicates, formulas) = self.acquire_indexed(conjunction, further);
-        let is_alone = predicates.is_empty();
-        let mut tests = Vec::new();
+        let bodies: PerPredicate<Option<Body<'_>>> = conjunction.formulas().iter().map(Body::indexed).collect();
+        let thresholds = self.thresholds(conjunction, &bodies, further, need);
+        let others = conjunction.formulas().iter().zip(bodies).enumerate();
+        let others = others.filter(|(place, _)| thresholds.iter().all(|it| it.place != *place)).map(|(_, it)| it);
+        let (mut predicates, formulas) = self.acquire_indexed(conjunction, others, further);
         let mut outline = Outline::default();
         let mut constants = Vec::new();
+        for Chosen { extreme, threshold, .. } in thresholds {
+            let name = Arc::clone(&self.slots.attribute_at(self.sets.extremes.attribute(extreme)).name);
+            let (part, more) = threshold.outline(Arc::clone(&name));
+            if predicates.is_empty() || need == Need::Crowded {
+                predicates.push(self.acquire(&threshold.constraint(name)));
+                self.sets.extremes.add_key(extreme, more, self.slots);
+            } else {
+                outline.and(part);
+                constants.extend(more);
+            }
+        }
+        let is_alone = predicates.is_empty();
+        let mut tests = Vec::new();
         for test in &formulas {
             let promotion = match is_condition(test) {
                 true if !predicates.is_empty() => Promotion::Never,
@@ -140,10 +166,51 @@ impl Translator<'_> {
         (predicates, constants)
     }
 
-    /// Returns the predicates of a conjunction's constraints, memberships and searches, and the tests that remain.
-    fn acquire_indexed(
+    /// Returns the tests of a conjunction that become thresholds on extremes. `bodies` has each test's indexed body.
+    fn thresholds(
         &mut self,
         conjunction: &Conjunction,
+        bodies: &[Option<Body<'_>>],
+        further: &[Search],
+        need: Need,
+    ) -> Vec<Chosen> {
+        let tests = conjunction.formulas();
+        let is_on_array = |constraint: &Constraint| constraint.attribute().ends_with(Event::ARRAY_SUFFIX);
+        if !conjunction.constraints().iter().any(is_on_array) {
+            return Vec::new();
+        }
+        let has_only_arrays = further.is_empty() && conjunction.constraints().iter().all(is_on_array);
+        // Without a better key, the body is the key. Its index serves all conditions on the elements in one pass.
+        let has_conditions = |body: Body<'_>| body.filter().conjunctions().iter().any(|it| it.constraints().len() > 1);
+        if let [Some(only)] = *bodies
+            && (has_only_arrays || need == Need::Crowded && has_conditions(only))
+        {
+            return Vec::new();
+        }
+        let offers: SmallVec<Vec<Threshold>, 2> = tests.iter().map(FormulaTest::thresholds).collect();
+        let may_be_key = need == Need::Crowded || has_only_arrays && offers.iter().all(|it| !it.is_empty());
+        // As keys, many different bodies are served better by their index.
+        let needs_popular = may_be_key && tests.len() > 1 && bodies.iter().any(Option::is_some);
+        let Sets { extremes, searches, .. } = self.sets;
+        let mut all = Vec::<Chosen>::new();
+        for (place, offered) in offers.into_iter().enumerate() {
+            // An entry takes one test for each attribute.
+            if let Some((extreme, threshold)) =
+                extremes.choose(&tests[place], offered, needs_popular, searches, self.slots)
+                && all.iter().all(|other| other.extreme != extreme)
+            {
+                all.push(Chosen { place, extreme, threshold });
+            }
+        }
+        all
+    }
+
+    /// Returns the predicates of a conjunction's constraints, and of the memberships and searches among its `own_tests`.
+    /// Each of those comes with its indexed body. Also returns the tests that remain.
+    fn acquire_indexed<'t>(
+        &mut self,
+        conjunction: &Conjunction,
+        own_tests: impl Iterator<Item = (&'t FormulaTest, Option<Body<'t>>)>,
         further: &[Search],
     ) -> (PerPredicate<Predicate>, Vec<FormulaTest>) {
         let mut predicates = PerPredicate::new();
@@ -151,8 +218,8 @@ impl Translator<'_> {
         let mut formulas = Vec::new();
         let mut undecided = Vec::new();
         let mut tests = PerPredicate::new();
-        for test in conjunction.formulas() {
-            match Body::indexed(test) {
+        for (test, body) in own_tests {
+            match body {
                 Some(body) => predicates.push(self.quantifier(test, body.array())),
                 None => tests.push(test),
             }
@@ -350,7 +417,10 @@ impl Translator<'_> {
     /// Drops the references that a predicate holds. Returns its slot if that is now unused.
     pub(crate) fn release(&mut self, predicate: &Predicate) -> Option<u32> {
         if predicate.kind == Kind::Outline {
-            self.sets.formulas.release_outline(predicate.words[2], self.slots);
+            let Sets { formulas, extremes, searches, .. } = self.sets;
+            formulas.release_outline(predicate.words[2], self.slots, |it, slots| {
+                extremes.remove_if_unused(it, searches, slots)
+            });
             return None;
         }
         let Slot { attribute, aspect, .. } = self.slots[predicate.slot];
@@ -377,7 +447,7 @@ impl Translator<'_> {
         if predicate.kind == Kind::Search {
             self.sets.release_search(predicate.words[2]);
         }
-        let formula = self.slots.attribute_at(attribute).formula;
+        let Attribute { formula, extreme, .. } = *self.slots.attribute_at(attribute);
         let is_last = self.slots.release(slot);
         if is_last {
             self.sets.formulas.forget_slot(slot);
@@ -389,6 +459,9 @@ impl Translator<'_> {
         }
         if let Some(test) = predicate.test() {
             self.sets.release(test, self.slots);
+        }
+        if let Some(extreme) = extreme {
+            self.sets.extremes.remove_key(extreme, &mut self.sets.searches, self.slots);
         }
         is_last.then_some(slot)
     }

@@ -1,5 +1,6 @@
 //! Matches the elements of an event's arrays against the indexed bodies.
 
+use super::extremes::Walks;
 use super::{Bodies, IndexId, POSTED, QUANTIFIER, Stored};
 use crate::engine::event::evaluator::{Evaluator, Meter};
 use crate::engine::predicates::sets::Sets;
@@ -13,7 +14,7 @@ use smallvec::SmallVec;
 const MAX_SEARCHED_BODIES: usize = 32;
 const BYTES_PER_BODY: usize = 32;
 /// Evaluating this many bodies on an element takes about as long as a lookup in their index.
-const FEW_BODIES: usize = 10;
+pub(super) const FEW_BODIES: usize = 10;
 /// For candidates, an event evaluates those few one by one before it uses their index, and further ones until they have
 /// read this many bytes for each body in the index. Neither way then costs much more than the better one would have.
 const EVALUATED_BYTES_PER_BODY: usize = 4;
@@ -32,6 +33,7 @@ pub(crate) struct Results {
     matched: Vec<IndexId>,
     /// The number of bodies that were evaluated for candidates.
     evaluations: usize,
+    pub(super) walks: Walks,
     /// See [`crate::Enindex::work`].
     pub(crate) work: usize,
     /// The buffers for matching an element.
@@ -44,8 +46,15 @@ impl Results {
         self.decided.clear();
         self.passed.clear();
         self.matched.clear();
+        self.walks.clear();
         self.evaluations = 0;
         self.work = 0;
+    }
+
+    /// Counts a pass over an array for an extreme like the evaluation of a body.
+    pub(super) fn count_evaluation(&mut self) {
+        self.evaluations += 1;
+        self.work += 4;
     }
 
     /// Evaluates a test, unless it has a result already.
@@ -70,7 +79,7 @@ impl<'a> Reader<'a> {
         let results = evaluator.quantifiers();
         results.decided.reserve(sets.quantifiers.tests.bound());
         results.passed.reserve(sets.quantifiers.tests.bound());
-        let max_steps = evaluator.meter.limit.or(sets.quantifiers.max_steps).unwrap_or(u64::MAX);
+        let max_steps = sets.quantifiers.max_steps(&evaluator.meter);
         Reader { sets, event, evaluator, max_steps }
     }
 
@@ -109,8 +118,7 @@ impl<'a> Reader<'a> {
         let bytes = numbers.first().map_or(0, |number| self.array_of(tests.get(*number)).len());
         let steps: u64 = numbers.iter().map(|number| tests.get(*number).cost.steps(bytes)).sum();
         let Evaluator { arrays, quantifiers: results, meter, charges, row, .. } = self.evaluator;
-        // An evaluation is charged for its worst case, so half of the steps are reserved for the indexes.
-        if steps > (self.max_steps / 2).saturating_sub(meter.spent) {
+        if steps > meter.left_outside_indexes(self.max_steps) {
             return false;
         }
         meter.spent += steps;
@@ -190,11 +198,23 @@ impl<'a> Reader<'a> {
     }
 
     fn has_literals(&mut self, stored: &Stored) -> bool {
-        let array = || self.event.get(stored.body().array())?.as_str();
-        stored.searches.iter().all(|search| self.sets.searches.passes(*search, array, self.evaluator.text()))
+        has_literals(&stored.searches, stored.body().array(), self.event, self.sets, self.evaluator)
     }
 
     fn array_of(&self, stored: &Stored) -> &'a str {
         self.event.get(stored.body().array()).and_then(ValueRef::as_str).unwrap_or_default()
     }
+}
+
+/// Returns whether the array in an attribute passes these searches.
+#[inline]
+pub(super) fn has_literals(
+    searches: &[u32],
+    array: &str,
+    event: &Event,
+    sets: &Sets,
+    evaluator: &mut Evaluator,
+) -> bool {
+    let text = || event.get(array)?.as_str();
+    searches.iter().all(|search| sets.searches.passes(*search, text, evaluator.text()))
 }

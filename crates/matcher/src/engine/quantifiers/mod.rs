@@ -6,18 +6,21 @@
 //!
 //! An array has two such indexes. The bodies that are some entry's key are [`POSTED`], and every event is matched
 //! against those. The others are needed only [`ON_DEMAND`], so that an event does not pay for the alerts of other
-//! tenants. This module stores the bodies, and [`matching`] evaluates them.
+//! tenants. This module stores the bodies, and [`matching`] evaluates them. Bodies that differ only in a threshold
+//! become tests on [`extremes`] instead.
 
+mod extremes;
 mod matching;
 
 use super::Enindex;
-use super::event::evaluator::Cost;
+use super::event::evaluator::{Cost, Meter};
 use super::predicates::slots::Slots;
 use super::text::{Rating, Searches};
 use crate::{Owner, SubscriptionId};
 use enroute_collections::{Directory, Pages};
 use enroute_filter::FormulaTest;
 use enroute_filter::keys::{self, Body};
+pub(super) use extremes::{Extremes, read_extreme};
 pub(super) use matching::{Reader, Results};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -190,6 +193,11 @@ impl Quantifiers {
         cfg!(enroute_small) || self.tests.is_empty()
     }
 
+    /// Returns the steps that the event with this meter may cause.
+    fn max_steps(&self, meter: &Meter) -> u64 {
+        meter.limit.or(self.max_steps).unwrap_or(u64::MAX)
+    }
+
     /// Returns a row and the steps of the [costliest](Enindex::costliest) posted body of each array.
     pub(super) fn costliest(&self) -> impl Iterator<Item = (u32, u64)> {
         let bodies = self.indexes.values().filter_map(|bodies| bodies.index.costliest());
@@ -213,8 +221,10 @@ impl Quantifiers {
 }
 
 impl Enindex {
-    /// Limits the [steps](FormulaTest::cost) that one event may cause in the indexed bodies of `ANY`. The tests that
-    /// are undecided by then count as passed. The limit ends when the last subscription is removed.
+    /// Limits the [steps](FormulaTest::cost) that one event may cause in the indexed bodies of `ANY` and in
+    /// extremes. The tests that are undecided by then count as passed.
+    ///
+    /// The limit ends when the last subscription is removed.
     ///
     /// This method is internal to Enroute.
     #[doc(hidden)]

@@ -10,6 +10,7 @@ use crate::scratch::Marks;
 use enroute_collections::prefetch;
 use enroute_filter::{Constants, OutlineScratch};
 use std::mem::size_of;
+use std::ops::RangeInclusive;
 
 /// The most members that are kept sorted, because an insertion shifts all later ones.
 const MAX_ORDERED: usize = 4096;
@@ -31,8 +32,8 @@ pub(crate) struct Variants {
     /// One column per constant, each `room` values long.
     constants: Vec<f64>,
     room: u32,
-    /// An upper bound on the magnitude of the finite constants.
-    largest: f64,
+    /// Includes the finite constants.
+    pub(crate) span: Span,
     /// One bit for each of the first 64 columns that has only ever held one value.
     alike: u64,
     /// The number of the row's [`Outline`](enroute_filter::Outline).
@@ -44,6 +45,31 @@ pub(crate) struct Variants {
 pub(crate) struct Member {
     pub(crate) number: u32,
     pub(crate) owner: u32,
+}
+
+/// The least and the greatest of some constants.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Span {
+    least: f64,
+    greatest: f64,
+}
+
+impl Default for Span {
+    fn default() -> Span {
+        Span { least: f64::INFINITY, greatest: f64::NEG_INFINITY }
+    }
+}
+
+impl Span {
+    #[inline]
+    pub(crate) fn including(self, constant: f64) -> Span {
+        Span { least: self.least.min(constant), greatest: self.greatest.max(constant) }
+    }
+
+    #[inline]
+    pub(crate) fn range(self) -> RangeInclusive<f64> {
+        self.least..=self.greatest
+    }
 }
 
 impl Variants {
@@ -78,7 +104,7 @@ impl Variants {
                 self.alike &= !(1 << number);
             }
             if constant.is_finite() {
-                self.largest = self.largest.max(constant.abs());
+                self.span = self.span.including(*constant);
             }
         }
         let differing = !self.alike;
@@ -189,7 +215,7 @@ impl Variants {
             columns: &self.constants,
             room: self.room as usize,
             count: self.members.len(),
-            largest: self.largest,
+            largest: self.span.greatest.max(-self.span.least).max(0.0),
             alike: self.alike,
         }
     }
