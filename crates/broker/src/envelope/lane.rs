@@ -8,7 +8,7 @@ use super::reserved::session_kind::{DECLINED, SEGMENT};
 use super::reserved::stream_kind::{DURABLE_FLAG, PACKED_RELIABLE};
 use crate::EventFrame;
 use enroute_filter::{Event, Limits};
-use enroute_types::attribute::{MQTT_RETAIN, is_about_fleet};
+use enroute_types::attribute::{FLEET_LEVEL, MQTT_RETAIN, is_about_fleet};
 
 /// A class of event frames whose order on a link matters. A frame may overtake those of other lanes, so a driver can
 /// keep a fresh event from waiting behind a stream's backlog.
@@ -54,8 +54,8 @@ pub fn is_recoverable(frame: &EventFrame) -> bool {
 
 /// Whether a frame has a site's state or an order for it, which the hubs' retained messages restore.
 fn is_fleet_message(frame: &EventFrame) -> bool {
-    // Every forwarded event comes here, and few have a dollar sign.
-    Event::peek_text(&frame.event).contains(&b'$')
+    // Every forwarded event comes here, so it is decoded only if it has the text.
+    Event::peek_for_text(&frame.event, FLEET_LEVEL)
         && Event::from_bytes(frame.event.clone(), &Limits::default())
             .is_ok_and(|event| is_about_fleet(&event) && event.get(MQTT_RETAIN).is_some())
 }

@@ -123,12 +123,15 @@ impl Event {
         Event::encode(attributes, payload, limits)
     }
 
-    /// Returns the names and strings in an encoding without validating it, to rule an event out before decoding it.
+    /// Searches the names and strings of an encoding without validating it, to rule an event out before decoding it. The
+    /// first byte of `needle` should be rare.
     #[inline]
-    pub fn peek_text(bytes: &[u8]) -> &[u8] {
-        let Some((header, rest)) = bytes.split_first_chunk() else { return &[] };
+    pub fn peek_for_text(bytes: &[u8], needle: &str) -> bool {
+        let Some((header, rest)) = bytes.split_first_chunk() else { return false };
         let Header { count, text, .. } = Header::read(header);
-        rest.get(count * ENTRY_BYTES..).and_then(|rest| rest.get(..text)).unwrap_or_default()
+        let text = rest.get(count * ENTRY_BYTES..).and_then(|rest| rest.get(..text)).unwrap_or_default();
+        let is_at = |start: usize| text[start..].starts_with(needle.as_bytes());
+        needle.bytes().next().is_none_or(|first| memchr::memchr_iter(first, text).any(is_at))
     }
 
     /// Returns the wire encoding.
