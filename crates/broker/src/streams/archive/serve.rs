@@ -27,6 +27,8 @@ use std::time::Duration;
 const CHUNK_BYTES: usize = 16 << 10;
 /// The numbers of pages start over after this many.
 const ROUNDS: u64 = 1 << 30;
+/// The most pages that can overtake one. A round that is lower by more belongs to numbers that have started over.
+const MAX_OVERTAKING: u64 = 1 << 12;
 pub(crate) const COMPARISON_INTERVAL: Duration = Duration::from_secs(10);
 /// A page with an event of this age may be the first that a follower gets after a pause, so this hub's time precedes it.
 const BACKLOG_AGE: Duration = Duration::from_secs(2);
@@ -342,5 +344,19 @@ impl Archive {
 
 /// Whether a hub has sent the page of one round before that of another.
 pub(super) fn is_earlier_round(round: Position, other: Position) -> bool {
-    is_same_run(round, other) && (1..ROUNDS / 2).contains(&other.number.saturating_sub(round.number))
+    is_same_run(round, other) && (1..=MAX_OVERTAKING).contains(&other.number.saturating_sub(round.number))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recent_round_of_the_same_run_is_earlier() {
+        let round = |incarnation, number| Position { incarnation, number: (1 << 40) + number };
+        assert!(is_earlier_round(round(2, 5), round(2, 7)));
+        assert!(!is_earlier_round(round(2, 7), round(2, 7)));
+        assert!(!is_earlier_round(round(1, 5), round(2, 7)));
+        assert!(!is_earlier_round(round(2, ROUNDS / 2), round(2, ROUNDS - 1)));
+    }
 }
