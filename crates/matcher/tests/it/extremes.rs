@@ -179,13 +179,25 @@ fn thresholds_in_two_quantifiers_are_not_tested_one_by_one() {
 #[test]
 #[cfg(not(enroute_small))]
 fn the_array_of_a_shop_without_alerts_is_not_read() {
-    for template in ["shop = $ AND ANY(i IN a WHERE i.v > #)", "shop = $ AND n <> # AND ANY(i IN a WHERE i.v > #)"] {
+    for template in [
+        "shop = $ AND ANY(i IN a WHERE i.v > #)",
+        "shop = $ AND n <> # AND ANY(i IN a WHERE i.v > #)",
+        "ABS(shop) = $ AND ANY(i IN a WHERE i.v > #)",
+    ] {
         let mut checked = alerts(template, 20, 1_000);
         let without_array = measure(&mut checked, r#"{"shop":99,"n":0}"#).1;
         let with_array = measure(&mut checked, r#"{"shop":99,"n":0,"a":[{"v":30}]}"#).1;
         // The presence of the array is one unit, and reading it four.
         assert!(with_array < without_array + 4, "{with_array} and {without_array} for {template}");
     }
+}
+
+#[test]
+#[cfg(not(enroute_small))]
+fn a_single_filter_is_charged_for_its_array() {
+    let mut checked = alerts("ALL(i IN a WHERE i.s MATCHES '.*[0-9]' AND i.v > #)", 1, 1);
+    assert_eq!(measure(&mut checked, r#"{"a":[{"s":"x1","v":30}]}"#).0, 1);
+    assert!(checked.index.costliest().is_some());
 }
 
 #[test]

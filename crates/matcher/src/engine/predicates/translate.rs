@@ -112,7 +112,8 @@ impl Translator<'_> {
         for Chosen { extreme, threshold, .. } in thresholds {
             let name = Arc::clone(&self.slots.attribute_at(self.sets.extremes.attribute(extreme)).name);
             let (part, more) = threshold.outline(Arc::clone(&name));
-            if predicates.is_empty() || need == Need::Crowded {
+            // Another formula is cheaper as the key, because it parses no array.
+            if predicates.is_empty() && formulas.is_empty() || need == Need::Crowded {
                 predicates.push(self.acquire(&threshold.constraint(name)));
                 self.sets.extremes.add_key(extreme, more, self.slots);
             } else {
@@ -189,8 +190,9 @@ impl Translator<'_> {
         }
         let offers: SmallVec<Vec<Threshold>, 2> = tests.iter().map(FormulaTest::thresholds).collect();
         let may_be_key = need == Need::Crowded || has_only_arrays && offers.iter().all(|it| !it.is_empty());
-        // As keys, many different bodies are served better by their index.
-        let needs_popular = may_be_key && tests.len() > 1 && bodies.iter().any(Option::is_some);
+        // As keys, many different bodies are served better by their index. The work of a key is charged to no filter, so
+        // it must be shared.
+        let needs_popular = may_be_key && (has_only_arrays || tests.len() > 1 && bodies.iter().any(Option::is_some));
         let Sets { extremes, searches, .. } = self.sets;
         let mut all = Vec::<Chosen>::new();
         for (place, offered) in offers.into_iter().enumerate() {
