@@ -24,6 +24,7 @@ pub mod software;
 mod status;
 mod subjects;
 mod trace;
+pub mod units;
 
 pub use arrays::guard_arrays;
 pub use client::{ConsumerLimits, Delivery, Gap, Home, MemberOptions, Mode, Purpose, Receipt, Refusal};
