@@ -56,6 +56,7 @@ mod scenario;
 mod wire;
 mod world;
 
+pub use enroute_broker::{RetentionPolicy, is_window_full};
 pub use experiment::compare::{Comparison, Loss, Point, Scheme, WideArea, WideAreaReport, compare};
 pub use experiment::explore::{Explore, Explored, Failed, ScheduleKind, schedule, slow_link_schedule};
 pub use experiment::fail_each::{Failure, Failures, fail_each};
@@ -68,6 +69,7 @@ pub use report::coverage::Coverage;
 pub use report::diff::{Change, Difference, diff};
 pub use report::incidents::Incident;
 pub use report::latency::{Delays, Histogram};
+pub use report::logs::LogLine;
 pub use report::metrics::{Count, LinkTally};
 pub use report::usage::LinkUsage;
 pub use report::{ClientLine, LinkLine, Moment, Report, Settle, TableLine};
@@ -98,7 +100,7 @@ pub use world::cpu::Capacity;
 pub use world::driver::resent;
 pub use world::network::leaf::Leaves;
 pub use world::network::link::{Dial, LinkSettings};
-pub use world::restrictions::Bounds;
+pub use world::restrictions::{Bounds, is_permitted};
 pub use world::{Settings, World};
 
 use rand::{RngExt, SeedableRng};

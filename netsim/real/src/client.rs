@@ -1,5 +1,6 @@
 //! Clients and their sessions with real brokers.
 
+use crate::consumers::Consuming;
 use crate::oracle::Oracle;
 use enroute_client::{Builder, Client, ClientError, Keypair, Multiaddr};
 use enroute_filter::Filter;
@@ -28,6 +29,7 @@ impl SharedOracle {
 }
 
 /// A scenario's client, across all its connections.
+#[derive(Default)]
 pub(crate) struct TestClient {
     pub(crate) name: String,
     /// The index of its broker.
@@ -38,6 +40,8 @@ pub(crate) struct TestClient {
     /// The subscriptions to restore after a reconnect, by name.
     pub(crate) subscriptions: BTreeMap<String, Filter>,
     pub(crate) advertisements: BTreeMap<String, Filter>,
+    /// The filter of each durable subscription that it consumes, and whether it shares that.
+    pub(crate) durables: BTreeMap<String, (Filter, bool)>,
 }
 
 /// One connection of a client.
@@ -47,7 +51,8 @@ pub(crate) struct Session {
     pub(crate) peer_id: String,
     /// Whether the proxy silently drops this connection's traffic.
     pub(crate) silenced: bool,
-    received: Arc<AtomicU64>,
+    pub(crate) consumers: BTreeMap<String, Consuming>,
+    pub(crate) received: Arc<AtomicU64>,
     reading: JoinHandle<()>,
 }
 
@@ -81,7 +86,7 @@ impl Session {
                 tokio::join!(gaps, deliveries);
             }
         });
-        Ok(Session { client, peer_id, silenced: false, received, reading })
+        Ok(Session { client, peer_id, silenced: false, consumers: BTreeMap::new(), received, reading })
     }
 
     /// Whether the connection has ended and all its deliveries are recorded.
@@ -99,5 +104,8 @@ impl Session {
         self.client.close().await;
         // The task ends with the session.
         let _ = self.reading.await;
+        for consumer in self.consumers.into_values() {
+            consumer.end().await;
+        }
     }
 }

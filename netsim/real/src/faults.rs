@@ -1,13 +1,14 @@
 //! Process, connection, disk and clock faults, and the clients' recovery from them.
 
 use crate::RealError;
-use crate::network::Change;
+use crate::network::{Change, POLL_INTERVAL};
 use crate::process::MONITOR;
 use crate::random::Targets;
 use crate::run::Run;
 use crate::trial::{Act, Fault};
 use enroute_netsim::Names;
 use std::collections::BTreeSet;
+use tokio::time::Instant;
 
 /// Whether a step needs brokers with adjustable clocks.
 pub(crate) fn needs_clocks(act: &Act) -> bool {
@@ -65,7 +66,11 @@ impl Run {
             Change::Restart(broker) if self.network.runs(broker) => return Ok(()),
             // The brokers' counters of a link end with its connection.
             Change::Cut(_) | Change::Partition { .. } | Change::Crash(_) | Change::Stop(_) | Change::Freeze(_) => {
-                self.network.look().await;
+                // The faults of a whole fleet must not be drawn out by a poll for each.
+                if self.polled_at.is_none_or(|at| at.elapsed() > POLL_INTERVAL) {
+                    self.network.look().await;
+                    self.polled_at = Some(Instant::now());
+                }
             }
             _ => {}
         }
@@ -120,7 +125,8 @@ impl Run {
     /// Describes the first broker whose last status disagrees with its clients about which connections are alive.
     pub(crate) fn stale_connection(&self) -> Option<String> {
         self.statuses.iter().find_map(|(&home, status)| {
-            let clients = status.clients.iter().filter(|client| client.software != MONITOR);
+            // The broker of a closed network has a client of its own, without a peer id.
+            let clients = status.clients.iter().filter(|it| it.software != MONITOR && !it.peer_id.is_empty());
             let served: BTreeSet<&str> = clients.map(|client| client.peer_id.as_str()).collect();
             let sessions = || self.clients.iter().filter(|it| it.home == home).filter_map(|it| it.session.as_ref());
             let connected: BTreeSet<&str> = sessions().map(|session| session.peer_id.as_str()).collect();

@@ -3,7 +3,7 @@
 //!
 //! [`run`] takes the same file as the simulator and returns the same report. A crash is SIGKILL, and a restart reuses
 //! the data directory. A cut closes the link's connections and refuses new ones. Clients are sessions in this process.
-//! Brokers connect only to their neighbours in the topology, through the proxies (`mesh = false`).
+//! Brokers connect only through the proxies, and only to their neighbours in the topology unless they choose their links.
 //!
 //! # Differences from the simulator
 //!
@@ -21,6 +21,10 @@
 
 mod client;
 mod clock;
+mod consumers;
+mod deferred;
+mod disk;
+mod durable;
 mod faults;
 pub mod fleet;
 mod generated;
@@ -34,6 +38,7 @@ mod platform;
 mod ports;
 mod preload;
 mod process;
+mod program;
 mod proxy;
 mod random;
 pub mod replicas;

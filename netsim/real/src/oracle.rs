@@ -14,10 +14,11 @@
 //! Brokers keep reliable and durable events during a partition, and a leaf keeps all of its own. Such an event may
 //! therefore arrive after it has been judged, once, at a client that had no path then. It then no longer counts as lost.
 
+use crate::durable::{Attachment, DurableOracle};
 use enroute_client::{EventId, Gap, Mode};
 use enroute_filter::Event;
 use enroute_netsim::history::{Audience, Copies, History, number_of, numbered};
-use enroute_netsim::{Histogram, Verdict};
+use enroute_netsim::{Bounds, Histogram, Verdict, is_permitted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
@@ -72,6 +73,8 @@ struct Held {
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
     pub(crate) history: History,
+    pub(crate) durable: DurableOracle,
+    pub(crate) bounds: Bounds,
     calm: bool,
     /// The connected component of each broker.
     pub(crate) parts: Arc<[usize]>,
@@ -130,6 +133,7 @@ impl Oracle {
         let number = self.published;
         self.published += 1;
         let event = numbered(event, number);
+        self.durable.publish(client, self.homes[client], mode, &event, &self.bounds);
         let publication = Publication {
             event: event.clone(),
             calm: self.calm,
@@ -151,6 +155,7 @@ impl Oracle {
     }
 
     pub(crate) fn answered(&mut self, number: usize, id: EventId, complete: bool) {
+        self.durable.answered(number, id);
         if let Some(publication) = self.publications.get_mut(&number) {
             publication.outcome = Outcome::Published { complete };
             publication.id = Some(id);
@@ -212,6 +217,14 @@ impl Oracle {
         }
     }
 
+    /// Records and checks a delivery from a durable subscription.
+    pub(crate) fn delivered_durably(&mut self, to: &Attachment, event: &Event, is_flagged: bool) {
+        if let Some(took) = self.durable.delivered(to, event, is_flagged, &self.bounds, &mut self.history) {
+            self.latency.add(took.as_micros() as u64);
+            self.client_latencies[to.client].add(took.as_micros() as u64);
+        }
+    }
+
     /// Records a fault or a repair, which may lose events until the network converges. `parts` has the new connected
     /// component of each broker.
     pub(crate) fn disturb(&mut self, parts: Vec<usize>) {
@@ -226,6 +239,7 @@ impl Oracle {
 
     /// Records that a broker was killed.
     pub(crate) fn kill(&mut self, host: usize) {
+        self.durable.kill(host);
         let here = self.publications.values_mut().filter(|publication| publication.host == host);
         for publication in here {
             publication.killed = true;
@@ -241,6 +255,7 @@ impl Oracle {
     ///
     /// The cost is proportional to publications x (subscriptions + clients).
     pub(crate) fn judge(&mut self) {
+        self.durable.judge(&self.parts, &mut self.history);
         for (number, publication) in std::mem::take(&mut self.publications) {
             let audience = self.audience(&publication);
             let is_kept = publication.outcome != Outcome::Refused
@@ -255,7 +270,8 @@ impl Oracle {
                     let is_incomplete = publication.outcome == Outcome::Published { complete: false };
                     self.early_losses += u64::from(publication.is_early && (is_incomplete || !self.is_past_start));
                 }
-                if is_kept && !self.is_joined(&publication, client) && !publication.receivers.contains(&client) {
+                let may_come = is_kept && self.may_get(&publication, client);
+                if may_come && !self.is_joined(&publication, client) && !publication.receivers.contains(&client) {
                     clients.insert(client, loss);
                 }
             }
@@ -270,7 +286,9 @@ impl Oracle {
     }
 
     fn audience(&mut self, publication: &Publication) -> Audience {
-        let audience = self.history.audience(&publication.event, [publication.asked, self.history.moment()]);
+        let mut audience = self.history.audience(&publication.event, [publication.asked, self.history.moment()]);
+        audience.must.retain(|client| self.may_get(publication, *client));
+        audience.may.retain(|client| self.may_get(publication, *client));
         match publication.outcome {
             Outcome::Refused => Audience::default(),
             Outcome::Open => {
@@ -279,6 +297,11 @@ impl Oracle {
             }
             Outcome::Published { .. } => audience,
         }
+    }
+
+    /// Whether the rights of the two brokers let a publication reach a client.
+    fn may_get(&self, publication: &Publication, client: usize) -> bool {
+        is_permitted(&self.bounds, [publication.host, self.homes[client]], &publication.event)
     }
 
     /// Whether there is now a path from a publication's broker to a client.

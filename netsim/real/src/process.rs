@@ -7,9 +7,11 @@ use crate::log::{Log, Reader};
 use crate::platform::{Signal, fill_disk, signal, tie_to_this_process};
 use crate::ports::Ports;
 use enroute_client::{Builder, Client};
+use enroute_netsim::RetentionPolicy;
 use std::ffi::OsString;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -77,11 +79,42 @@ pub(crate) struct OwnConfig {
     pub(crate) monitor_invitation: Option<String>,
 }
 
-/// The settings of a `configure` step.
+/// The settings that a scenario's steps give a broker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Profile {
-    pub(crate) metered: bool,
-    pub(crate) keep_unwanted_local: bool,
+    metered: bool,
+    keep_unwanted_local: bool,
+    archive: bool,
+    retention: Retention,
+}
+
+/// The limits of a log. Without one, the broker has its default.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Retention {
+    pub(crate) bytes: Option<NonZeroU64>,
+    pub(crate) age_ms: Option<u64>,
+    pub(crate) policy: RetentionPolicy,
+}
+
+/// The part of a [`Profile`] that one step sets.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Setting {
+    Uplink { metered: bool, keep_unwanted_local: bool },
+    Archive(bool),
+    Retention(Retention),
+}
+
+impl Profile {
+    pub(crate) fn set(&mut self, setting: Setting) {
+        match setting {
+            Setting::Uplink { metered, keep_unwanted_local } => {
+                self.metered = metered;
+                self.keep_unwanted_local = keep_unwanted_local;
+            }
+            Setting::Archive(is_enabled) => self.archive = is_enabled,
+            Setting::Retention(retention) => self.retention = retention,
+        }
+    }
 }
 
 /// A running broker. Dropping it kills the process.
@@ -273,6 +306,15 @@ impl ProcessConfig {
         }
         if self.profile.keep_unwanted_local {
             table.insert("keep_unwanted_local".into(), true.into());
+        }
+        if self.profile.archive {
+            table.insert("archive".into(), true.into());
+        }
+        let Retention { bytes, age_ms, policy } = self.profile.retention;
+        table.extend(bytes.map(|bytes| ("retention_size".to_owned(), bytes.to_string().into())));
+        table.extend(age_ms.map(|age| ("history_age".to_owned(), format!("{age}ms").into())));
+        if policy == RetentionPolicy::Refuse {
+            table.insert("retention_policy".into(), "refuse".into());
         }
         if self.profile.metered {
             // The profile replaces the scenario's compression, unless that is off.

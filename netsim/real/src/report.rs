@@ -1,12 +1,15 @@
 //! The result of a run, in the simulator's report format.
 
+use crate::disk::log_bytes;
 use crate::oracle::Oracle;
 use crate::run::Run;
-use enroute_netsim::{ClientLine, LinkLine, LinkUsage, Report, TableLine, Unjudged};
+use enroute_netsim::{ClientLine, LinkLine, LinkUsage, LogLine, Report, TableLine, Unjudged};
+use std::io;
 
 impl Run {
     /// Builds the report. Figures that only the simulator can measure are zero.
-    pub(crate) fn report(&self) -> Report {
+    pub(crate) fn report(&self) -> io::Result<Report> {
+        let logs = self.log_lines()?;
         let names: Vec<&str> = (0..self.network.brokers()).map(|broker| self.network.name(broker)).collect();
         let traffic = self.network.traffic();
         let [events, control] = traffic.sums();
@@ -46,6 +49,7 @@ impl Run {
             steps: self.moments.clone(),
             clients: self.client_lines(&names, oracle),
             links,
+            logs,
             events,
             control: [("all kinds", control)].into(),
             tables,
@@ -55,10 +59,28 @@ impl Run {
             uncounted: match has_disconnects {
                 true => Unjudged::of_disconnects(oracle.skipped, oracle.while_disconnected),
                 false => Unjudged::default(),
-            },
+            }
+            .with_waiting(oracle.durable.waiting(&oracle.parts)),
             ..Report::default()
         });
-        Report { overloaded: report.find_overloads(), ..report }
+        Ok(Report { overloaded: report.find_overloads(), ..report })
+    }
+
+    /// The size of each broker's log.
+    pub(crate) fn log_sizes(&self) -> io::Result<Vec<u64>> {
+        (0..self.network.brokers()).map(|broker| log_bytes(&self.network.plan(broker).data_dir())).collect()
+    }
+
+    /// The growth of each log, less what retention has deleted.
+    fn log_lines(&self) -> io::Result<Vec<LogLine>> {
+        let Some(marks) = &self.log_marks else { return Ok(Vec::new()) };
+        let lines = self.log_sizes()?.into_iter().zip(marks).enumerate().map(|(broker, (size, mark))| LogLine {
+            broker: self.network.name(broker).to_owned(),
+            leaf: self.oracle.with(|oracle| oracle.leaves.contains(&broker)),
+            growth_bytes: size.saturating_sub(*mark),
+            ..LogLine::default()
+        });
+        Ok(lines.collect())
     }
 
     fn client_lines(&self, names: &[&str], oracle: &Oracle) -> Vec<ClientLine> {

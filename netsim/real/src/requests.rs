@@ -102,7 +102,7 @@ impl Run {
 
 impl SharedOracle {
     /// Unwraps a reply. Returns `None` after a disconnect, and also records a violation after a refusal.
-    fn answer<T>(&self, what: &str, name: &str, answer: Result<T, ClientError>) -> Option<T> {
+    pub(crate) fn answer<T>(&self, what: &str, name: &str, answer: Result<T, ClientError>) -> Option<T> {
         match answer {
             Ok(answer) => Some(answer),
             Err(ClientError::Disconnected { .. }) => None,

@@ -2,12 +2,13 @@
 
 use crate::RealError;
 use crate::client::{Session, SharedOracle, TestClient};
+use crate::deferred::Deferred;
 use crate::faults::needs_clocks;
 use crate::network::{Change, Network, TIMELINE};
 use crate::oracle::Oracle;
 use crate::setup;
 use crate::trial::{Act, Trial};
-use crate::unsupported::simulator_only;
+use crate::unsupported::{refused_mesh, simulator_only};
 use enroute_client::NodeStatus;
 use enroute_netsim::layout::Layout;
 use enroute_netsim::{Action, Moment, Report, Scenario, Script, Settle, Step};
@@ -24,6 +25,9 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The time without a delivery after which a `settle` step fails by default.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A `settle` step judges the durable subscriptions this long before its limit, so that it names their missing events.
+const LAST_POLLS: Duration = Duration::from_secs(2);
 
 /// The settings of a run that are not part of the scenario.
 #[derive(Clone, Debug)]
@@ -54,10 +58,13 @@ pub(crate) struct Run {
     /// The last status of each broker.
     pub(crate) statuses: BTreeMap<usize, NodeStatus>,
     pub(crate) acts: Vec<Act>,
-    /// The number of `configure` steps at the beginning, which apply from the brokers' first start.
+    /// The number of steps at the beginning that change settings, which apply from the brokers' first start.
     configured: usize,
-    /// The changes of `later` steps, by their time and the number of the step.
-    deferred: BTreeMap<(Instant, usize), Vec<Change>>,
+    deferred: Deferred,
+    /// The last poll before a fault, unless an event has been published since.
+    pub(crate) polled_at: Option<Instant>,
+    /// The size of each log before the first publication, if the scenario has leaves.
+    pub(crate) log_marks: Option<Vec<u64>>,
     pub(crate) moments: Vec<Moment>,
     /// A file with the time of each step, for comparison with the brokers' logs.
     timeline: File,
@@ -67,10 +74,18 @@ impl Run {
     /// Starts the brokers of a scenario.
     pub(crate) async fn start(Trial { scenario, acts }: Trial, settings: Settings) -> Result<Run, RealError> {
         let (folder, seed) = (settings.folder.clone(), settings.seed);
-        let layout = Layout::of(&scenario, seed)?;
+        let first = acts.first().and_then(Act::step).filter(|step| matches!(step, Step::ChooseLinks { .. }));
+        let mut layout = Layout::of(&Scenario { steps: Vec::from_iter(first.cloned()), ..scenario.clone() }, seed)?;
+        if let Some(what) = refused_mesh(&layout, settings.namespaces) {
+            return Err(RealError::OnlyVirtual { what });
+        }
         let mut network = setup::network(&scenario, &layout, settings).await?;
         let mut configured = 0;
-        for act in &acts {
+        if let Some(step) = first {
+            setup::choose_links(&mut network, &mut layout, step).await?;
+            configured += 1;
+        }
+        for act in &acts[configured..] {
             let change = act.step().and_then(|step| Change::of_step(step, &layout.names));
             let Some(change @ Change::Configure(..)) = change else { break };
             network.apply(&change).await?;
@@ -93,7 +108,9 @@ impl Run {
             statuses: BTreeMap::new(),
             acts,
             configured,
-            deferred: BTreeMap::new(),
+            deferred: Deferred::default(),
+            polled_at: None,
+            log_marks: None,
             moments: Vec::new(),
             timeline: File::create(folder.join(TIMELINE))?,
         };
@@ -101,6 +118,9 @@ impl Run {
             || layout.settings.own.values().any(|link| link.bandwidth.is_some())
             || run.acts.iter().any(|act| matches!(act.step(), Some(Step::Slow { bandwidth: Some(_), .. })));
         run.oracle.with(|oracle| oracle.has_limited_link = has_limited_link);
+        let has_limited_log = run.acts.iter().any(|act| matches!(act.step(), Some(Step::SetRetention { .. })));
+        run.oracle.with(|oracle| oracle.durable.has_limited_log = has_limited_log);
+        run.oracle.with(|oracle| oracle.bounds = layout.settings.bounds);
         run.oracle.with(|oracle| oracle.leaves = layout.settings.uplinks.into_keys().collect());
         run.network.start_all().await?;
         run.disturb();
@@ -143,11 +163,11 @@ impl Run {
 
     async fn step(&mut self, number: usize, step: Step, script: &mut Script) -> Result<(), RealError> {
         if let Step::Later { after_ms, step } = step {
-            let changes = match Change::of_step(&step, &script.names) {
-                Some(change) => vec![change],
-                None => script.expand(number, *step)?.filter_map(Change::of_action).collect(),
-            };
-            self.deferred.insert((self.due + Duration::from_millis(after_ms), number), changes);
+            let at = self.due + Duration::from_millis(after_ms);
+            match Change::of_step(&step, &script.names) {
+                Some(change) => self.deferred.add(at, change),
+                None => script.expand(number, *step)?.for_each(|action| self.deferred.add_action(at, action)),
+            }
             return Ok(());
         }
         match Change::of_step(&step, &script.names) {
@@ -170,20 +190,18 @@ impl Run {
 
     /// Makes the changes of `later` steps at their times: those up to a time, or all.
     async fn play_deferred(&mut self, until: Option<Instant>) -> Result<(), RealError> {
-        while let Some(next) = self.deferred.first_entry().filter(|it| until.is_none_or(|until| it.key().0 <= until)) {
-            let ((due, _), changes) = next.remove_entry();
-            sleep_until(due).await;
-            for change in changes {
-                self.change(change).await?;
+        while let Some((due, change)) = self.deferred.next(until) {
+            if due > Instant::now() {
+                sleep_until(due).await;
             }
+            self.change(change).await?;
         }
         Ok(())
     }
 
     /// Adds and connects a client.
     async fn add_client(&mut self, name: String, home: usize) {
-        let (subscriptions, advertisements) = (BTreeMap::new(), BTreeMap::new());
-        self.clients.push(TestClient { name, home, session: None, sessions: 0, subscriptions, advertisements });
+        self.clients.push(TestClient { name, home, ..TestClient::default() });
         self.oracle.with(|oracle| oracle.add_client(home));
         self.connect(self.clients.len() - 1).await;
     }
@@ -205,6 +223,9 @@ impl Run {
         }
         for (name, filter) in self.clients[client].subscriptions.clone() {
             self.subscribe(client, &name, filter).await;
+        }
+        for (name, (filter, is_shared)) in self.clients[client].durables.clone() {
+            self.subscribe_durably(client, &name, filter, is_shared).await;
         }
     }
 
@@ -245,13 +266,26 @@ impl Run {
                     for name in self.clients[client].subscriptions.clone().into_keys() {
                         self.unsubscribe(client, &name).await;
                     }
+                    self.delete_durables(client).await;
                 }
+            }
+            Action::SubscribeDurably { client, name, filter, shared } => {
+                self.subscribe_durably(client, &name, filter, shared).await;
+            }
+            Action::Acknowledge { client, name, but } => self.acknowledge(client, &name, but),
+            flap @ Action::Flap { .. } => {
+                self.deferred.add_action(self.due, flap);
+                self.play_deferred(Some(self.due)).await?;
             }
             Action::Advertise { client, name, filter } => self.advertise(client, &name, filter).await,
             Action::Unadvertise { client, name } => self.unadvertise(client, &name).await,
             Action::Disconnect(client) => self.disconnect(client).await,
             Action::Connect(client) => self.connect(client).await,
-            Action::Publish { client, event, mode } => self.publish(client, mode, &event).await,
+            Action::Publish { client, event, mode } => {
+                self.mark_logs()?;
+                self.polled_at = None;
+                self.publish(client, mode, &event).await;
+            }
             Action::Expect { client, received } => {
                 let verdict = self.oracle.with(|oracle| oracle.history.verdicts()[client]);
                 if let Some(wrong) = verdict.differs(received) {
@@ -261,8 +295,20 @@ impl Run {
             other => {
                 // Scenarios with further actions are refused before anything starts.
                 let refused = || RealError::OnlyVirtual { what: format!("step {step}") };
-                self.change(Change::of_action(other).ok_or_else(refused)?).await?;
+                let change = Change::of_action(other).ok_or_else(refused)?;
+                self.deferred.note(&change);
+                self.change(change).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Measures the logs before the first publication. The time for that does not shorten the following wait.
+    fn mark_logs(&mut self) -> std::io::Result<()> {
+        if self.log_marks.is_none() && self.oracle.with(|oracle| !oracle.leaves.is_empty()) {
+            let start = Instant::now();
+            self.log_marks = Some(self.log_sizes()?);
+            self.due += start.elapsed();
         }
         Ok(())
     }
@@ -292,9 +338,19 @@ impl Run {
                 Some(_) => continue,
                 None => {}
             }
+            // Leaves may have moved since the last fault.
+            let parts = self.network.parts();
+            // Brokers may be idle for a while before they fetch the events of a durable subscription.
+            if self.oracle.with(|oracle| oracle.durable.awaited(&parts)) > 0 {
+                if within.is_none() && self.oracle.with(|it| it.latency.delays().deliveries) > delivered {
+                    deadline = Instant::now() + SETTLE_TIMEOUT;
+                }
+                if Instant::now() + LAST_POLLS < deadline {
+                    continue;
+                }
+            }
             if answered && self.deliveries(deadline).await {
-                // Leaves may have moved since the last fault.
-                self.oracle.with(|oracle| oracle.parts = self.network.parts().into());
+                self.oracle.with(|oracle| oracle.parts = parts.into());
                 self.oracle.with(Oracle::judge);
             }
             let ([_, control], total) =
@@ -356,7 +412,7 @@ pub async fn run(trial: impl Into<Trial>, settings: Settings) -> Result<Report, 
     let script = Script::new(&trial.without_faults(), settings.seed)?;
     let mut run = Run::start(trial, settings).await?;
     run.steps(script).await?;
-    let report = run.report();
+    let report = run.report()?;
     for client in 0..run.clients.len() {
         run.disconnect(client).await;
     }

@@ -1,6 +1,7 @@
 //! Detection of the scenario features that need the simulator.
 
 use crate::network::Change;
+use crate::setup::MAX_MESH_BROKERS;
 use crate::trial::{Act, Trial};
 use enroute_netsim::layout::Layout;
 use enroute_netsim::{LinkPlan, LinkSettings, Names, Runner, Scenario, Script, Step, Times};
@@ -10,6 +11,9 @@ use std::collections::BTreeMap;
 pub(crate) fn simulator_only(trial: &Trial) -> Option<String> {
     refused_settings(&trial.scenario).next().map(str::to_owned).or_else(|| {
         // The caller reports an invalid scenario.
+        if !has_real_bounds(&Layout::of(&trial.without_faults(), trial.seed()).ok()?) {
+            return Some("a bound for a core broker, or for a leaf with leaves of its own".to_owned());
+        }
         let script = Script::new(&trial.without_faults(), trial.seed()).ok()?;
         trial.acts.iter().enumerate().find_map(|(number, act)| {
             let refused = refused_step(act.step()?.undeferred(), &script.names)?;
@@ -19,13 +23,39 @@ pub(crate) fn simulator_only(trial: &Trial) -> Option<String> {
 }
 
 /// Describes a valid step if real brokers do not support it.
-fn refused_step(step: &Step, names: &Names) -> Option<String> {
+pub(crate) fn refused_step(step: &Step, names: &Names) -> Option<String> {
     let name = step.name();
     if !Runner::Real.accepts(&name) {
         return Some(name);
     }
-    let has_other_fields = matches!(step, Step::Configure { .. }) && Change::of_step(step, names).is_none();
-    has_other_fields.then(|| format!("{name} with fields other than metered and keep_unwanted_local"))
+    let fields = match step {
+        Step::ChooseLinks { firewalled, .. } if !firewalled.is_empty() => "firewalled",
+        _ if Change::of_step(step, names).is_some() => return None,
+        Step::Configure { .. } => "fields other than metered and keep_unwanted_local",
+        Step::SetRetention { .. } => "limits other than bytes from 4 MiB and age_ms from 1000",
+        _ => return None,
+    };
+    Some(format!("{name} with {fields}"))
+}
+
+/// Names the reason why real brokers cannot choose their links here, if they are meant to.
+pub(crate) fn refused_mesh(layout: &Layout, has_namespaces: bool) -> Option<String> {
+    let hubs = layout.settings.brokers.len() - layout.settings.uplinks.len();
+    let reasons = [
+        (has_namespaces, "with --namespaces".to_owned()),
+        (!cfg!(target_os = "linux"), "on a system other than Linux".to_owned()),
+        (hubs > MAX_MESH_BROKERS, format!("among more than {MAX_MESH_BROKERS} core brokers")),
+    ];
+    let (_, reason) = reasons.into_iter().find(|(applies, _)| *applies && layout.has_mesh)?;
+    Some(format!("choose-links {reason}, unless all core brokers are fixed"))
+}
+
+/// Whether only leaves are restricted, and none of them can have a leaf below it. A simulated core broker ignores its
+/// own rights, and the oracle does not follow the paths of nested leaves.
+fn has_real_bounds(layout: &Layout) -> bool {
+    let uplinks = &layout.settings.uplinks;
+    let is_site = |broker: &usize| uplinks.contains_key(broker) && !uplinks.values().flatten().any(|it| it == broker);
+    layout.settings.bounds.keys().all(is_site)
 }
 
 /// Describes the fields of a scenario that real brokers accept but do not follow.
@@ -68,7 +98,6 @@ pub(crate) fn refused_settings(scenario: &Scenario) -> impl Iterator<Item = &'st
         (scenario.publish_on_answers, "publish_on_answers"),
         (scenario.log_parts.is_some(), "log_parts"),
         (scenario.signed, "signed"),
-        (!scenario.bounds.is_empty(), "bound"),
         (scenario.links.lost_statements > 0.0, "links.lost_statements"),
         (scenario.links.self_dials, "links.self_dials"),
         (scenario.links.cost != [1, 1], "links.cost"),
@@ -98,10 +127,13 @@ mod tests {
         for name in Runner::Real.steps().into_iter().filter(|name| Runner::Run.accepts(name)) {
             let fields = match name {
                 "cut" | "heal" | "slow" => "link = ['b00', 'b01']",
+                "flap" => "link = ['b00', 'b01']\ntimes = 1\ndown_ms = 1\nup_ms = 1",
+                "set-archive" => "broker = 'b00'\nenabled = true",
                 "stall" => "link = ['b00', 'b01']\nms = 1",
                 "partition" => "groups = [['b00']]",
-                "crash" | "stop" | "restart" | "configure" => "broker = 'b00'",
+                "crash" | "stop" | "restart" | "configure" | "set-retention" => "broker = 'b00'",
                 "subscribe" | "unsubscribe" | "advertise" | "unadvertise" => "client = 'b00-1'\nname = 'x'",
+                "subscribe-durably" | "acknowledge" => "client = 'b00-1'\nname = 'x'",
                 "disconnect" | "connect" => "client = 'b00-1'",
                 "expect" => "client = 'b00-1'\nreceived = 0",
                 "replay" => "client = 'b00-1'\nfile = 'events'",
@@ -114,7 +146,7 @@ mod tests {
             let scenario = Scenario { folder: directory.join(""), ..scenario };
             let mut script = Script::new(&scenario, 1).expect(name);
             let step = scenario.steps[0].undeferred().clone();
-            if Change::of_step(&step, &script.names).is_none() {
+            if name != "choose-links" && Change::of_step(&step, &script.names).is_none() {
                 let mut actions = script.expand(0, step).expect(name);
                 assert!(actions.all(|action| !matches!(action, Action::OnlyVirtual(_))), "{name}");
             }
@@ -143,6 +175,16 @@ mod tests {
             refused(&configure("tombstone_bytes = 0")).is_some_and(|what| what.starts_with("step 1, configure with"))
         );
         assert_eq!(refused(&configure("metered = true")), None);
+        let retention = |limit: &str| refused(&format!("step = [{{ do = 'set-retention', broker = 'b00', {limit} }}]"));
+        assert_eq!(retention("bytes = 4194304, age_ms = 1000, policy = 'refuse'"), None);
+        for limit in ["bytes = 4194303", "age_ms = 999", "segments = 3"] {
+            assert!(retention(limit).is_some_and(|what| what.starts_with("step 0, set-retention with")), "{limit}");
+        }
+        let bound = |broker: &str| {
+            let leaves = "leaf = [{ name = 'a', uplinks = ['b00'] }, { name = 'b', uplinks = ['a'] }]";
+            refused(&format!("{leaves}\nbound = [{{ broker = '{broker}', publish = 'x = 1', subscribe = 'x = 1' }}]"))
+        };
+        assert_eq!(["b00", "a", "b"].map(|broker| bound(broker).is_some()), [true, true, false]);
         let steps = "[[step]]\ndo = 'settle'\n[[step]]\ndo = 'check-fresh'";
         assert_eq!(refused(steps).as_deref(), Some("step 1, check-fresh"));
         assert_eq!(refused("[[step]]\ndo = 'chaos'\nactions = 5").as_deref(), Some("step 0, chaos"));

@@ -3,6 +3,7 @@
 import json
 import os
 import pty
+import re
 import select
 import shutil
 import signal
@@ -317,6 +318,92 @@ class Programs(unittest.TestCase):
             self.assertGreater(delays["p50_us"], 200_000)
             self.assertEqual((link["delay_us"], link["bandwidth"], report["steps"][-1]["what"]), (5000, 1e6, "end"))
             self.assertEqual(link["wire_bytes"][0] > 80_000, mode == "off", link)
+
+    def shell(self, script: str) -> str:
+        """Runs commands as a reader of the manual would, with the files of the repository's netsim at hand."""
+        if not (self.folder / "netsim").exists():
+            (self.folder / "netsim").symlink_to(ROOT / "netsim")
+        path = os.pathsep.join([os.path.dirname(NETSIM), os.path.dirname(BROKER[1]), os.environ["PATH"]])
+        command = ["env", f"PATH={path}", "sh", "-ec", script]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=5 * DEADLINE, cwd=self.folder)
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+        return done.stdout
+
+    def import_fleet(self) -> str:
+        """Imports two hubs and two vans, which publish for twelve seconds and are offline twice."""
+        rows = "".join(f"van-{1 + row % 2},{row * 7919 % 1000},{row * 104729 % 10000}\n" for row in range(120))
+        self.write("van,fuel,rpm\n" + rows, "readings.csv")
+        self.shell(
+            """
+            enroute fleet init --region eu=eu.example.org:7440 --region us=us.example.org:7440
+            enroute fleet add van-1 --region eu
+            enroute fleet add van-2 --region us --disk 16MiB
+            netsim import . --events readings.csv --by van --interval 200ms --offline 1s/6s > fleet.toml
+            """
+        )
+        return str(self.folder / "fleet.toml")
+
+    def test_the_guide_simulates_a_fleet_from_its_directory(self) -> None:
+        guide = (ROOT / "docs/guides/simulate.md").read_text(encoding="utf-8")
+        section = guide.split("## Simulate your fleet")[1].split("\n## ")[0]
+        output = " ".join(self.shell("".join(re.findall("```sh\n(.*?)```", section, re.S))).split())
+        [shown] = re.findall("```text\n(.*?)```", section, re.S)
+        self.assertRegex(output, ".*".join(re.escape(" ".join(part.split())) for part in shown.split("…")))
+        scenario = (self.folder / "ships.toml").read_text(encoding="utf-8")
+        self.assertLess(len(scenario.splitlines()), 60)
+        self.assertNotRegex(scenario, "eyJ|12D3Koo|sha256|example.org")
+
+    def test_real_brokers_confirm_the_figures_of_an_imported_fleet(self) -> None:
+        scenario = self.import_fleet()
+        simulated = json.loads(self.netsim("run", scenario, "--json").stdout)
+        real = json.loads(self.netsim("real", scenario, "--json", *BROKER).stdout)
+        self.assertEqual((real["total"]["expected"], real["total"]["received"]), (120, 120))
+        self.assertEqual([log["broker"] for log in real["logs"]], ["hub-1", "hub-2", "van-1", "van-2"])
+        # A busy machine changes how many events share a write, so this catches only an error of the model's kind.
+        for predicted, measured in zip(simulated["logs"], real["logs"], strict=True):
+            self.assertAlmostEqual(predicted["growth_bytes"] / measured["growth_bytes"], 1, delta=0.4, msg=measured)
+
+    def test_up_gives_a_program_the_rights_archive_and_subscription_of_a_fleet(self) -> None:
+        _, network = self.up(self.import_fleet(), "--keep", str(self.folder / "kept"))
+        van = ["--broker", network["brokers"]["van-2"]["broker"]]
+        for topic in ["van-1/forged", "van-2/reading"]:
+            self.enroute("pub", *van, "--durable", "--topic", topic, "1")
+        hub = ["--broker", network["brokers"]["hub-1"]["broker"]]
+        self.assertIn("van-2/reading", self.enroute("sub", *hub, "--durable", "backend", "--shared", "--count", "1"))
+        self.assertIn("archive = true", (self.folder / "kept/hub-2/enroute.toml").read_text(encoding="utf-8"))
+        self.assertIn('size = "10485760"', (self.folder / "kept/van-2/enroute.toml").read_text(encoding="utf-8"))
+
+    def test_real_judges_a_sole_consumer_and_the_rights_of_a_site(self) -> None:
+        scenario = """
+            topology = { names = ["hub"] }
+            leaf = [{ name = "site", uplinks = ["hub"] }]
+            bound = [{ broker = "site", publish = "a = 1", subscribe = "a = 1" }]
+            client = [
+                { name = "p", broker = "site" },
+                { name = "d", broker = "hub" },
+                { name = "s", broker = "hub", subscribe = "a > 0" },
+            ]
+            step = [
+                { do = "subscribe-durably", client = "d", name = "all", filter = "a > 0" },
+                { do = "settle" },
+                { do = "publish", client = "p", event = '{"a": 2}', count = 3, mode = "durable" },
+                { do = "publish", client = "p", event = '{"a": 1}', count = 5, mode = "durable" },
+                { do = "settle" },
+                { do = "acknowledge", client = "d", name = "all", but = 2 },
+                { do = "settle" },
+                { do = "set-archive", broker = "hub", enabled = true },
+                { do = "settle" },
+                { do = "disconnect", client = "d" },
+                { do = "publish", client = "p", event = '{"a": 1}', count = 4, mode = "durable" },
+                { do = "settle" },
+                { do = "connect", client = "d" },
+                { do = "settle" },
+                { do = "expect", client = "d", received = 9 },
+                { do = "expect", client = "s", received = 9 },
+                { do = "unsubscribe-all" },
+            ]"""
+        for command in [["run"], ["real", *BROKER]]:
+            self.assertIn("Verdict: no violation", self.netsim(*command, self.write(scenario)).stdout)
 
 
 if __name__ == "__main__":

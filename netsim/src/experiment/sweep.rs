@@ -123,7 +123,7 @@ impl Sweep {
             };
             let mut table = table.clone();
             set.iter().try_for_each(|(name, value)| put(&mut table, name, value)).map_err(wrong)?;
-            let scenario: Scenario = table.try_into().map_err(|error| wrong(ScenarioError::Syntax(error)))?;
+            let scenario = crate::scenario::parse::from_table(&table).map_err(wrong)?;
             let scenario = Scenario { folder: plain.folder.clone(), name: plain.name.clone(), ..scenario };
             Run::new(scenario.clone(), scenario.seed).map_err(wrong)?;
             scenarios.push((named, scenario));

@@ -1,4 +1,4 @@
-//! Converts topology files from public sources and other tools to scenarios.
+//! Converts topology files from public sources and other tools, and the directory of a fleet, to scenarios.
 //!
 //! Each format has a parser that returns raw nodes and links (`parsed.rs`). One conversion for all formats then derives
 //! brokers and links from them (`convert.rs`).
@@ -6,6 +6,7 @@
 mod columns;
 mod convert;
 mod edges;
+mod fleet;
 mod graphml;
 mod json;
 mod links;
@@ -16,7 +17,10 @@ mod sndlib;
 mod status;
 mod write;
 
+pub use fleet::{FleetOptions, Outages};
+
 use crate::ScenarioError;
+use crate::scenario::error::ensure;
 use enroute_input::{Decoder, NotText};
 use parsed::Parsed;
 use std::io::Read;
@@ -31,6 +35,8 @@ pub struct Import {
     pub places: Option<PathBuf>,
     /// The unit of capacities that have none, such as `Gbit/s`.
     pub unit: Option<String>,
+    /// The options for the directory of a fleet.
+    pub fleet: FleetOptions,
 }
 
 /// A runnable scenario.
@@ -44,14 +50,19 @@ pub struct Imported {
 
 impl Import {
     /// Converts the output of `enroute status --json`, or a file in GraphML, SNDlib, Rocketfuel, NetworkX JSON or edge
-    /// list format. The path `-` means standard input.
+    /// list format, or the directory of `enroute fleet init`. The path `-` means standard input.
     ///
     /// # Errors
     /// [`ScenarioError::Read`], or [`ScenarioError::Value`] if the content is invalid.
     pub fn read(&self, path: &Path) -> Result<Imported, ScenarioError> {
-        let (mut bytes, is_piped) = (Vec::new(), path == Path::new("-"));
+        let is_piped = path == Path::new("-");
+        if !is_piped && path.is_dir() {
+            return fleet::scenario(path, self);
+        }
+        let mut bytes = Vec::new();
         let read = if is_piped { std::io::stdin().read_to_end(&mut bytes).map(|_| bytes) } else { std::fs::read(path) };
         let bytes = read.map_err(ScenarioError::Read)?;
+        ensure(self.fleet == FleetOptions::default(), "the options for a fleet need its directory, and not a file")?;
         let (text, is_latin) = match (Decoder::default().decode_all(&bytes), Decoder::of_charset("latin1")) {
             (Err(NotText::Malformed(_)), Some(latin)) => (latin.decode_all(&bytes), true),
             (text, _) => (text, false),

@@ -66,6 +66,8 @@ struct Subscription {
     cursor: Position,
     /// The acknowledged entries after the cursor.
     acknowledged: BTreeSet<Position>,
+    /// All entries up to this one are among those, so a cumulative acknowledgement need not add them again.
+    acknowledged_upto: Position,
     dead_letters_after: Position,
 }
 
@@ -119,18 +121,32 @@ impl Backlogs {
             }
             Effect::Defined { name, filter, cursor } => {
                 let acknowledged = BTreeSet::new();
-                let new = Subscription { filter: filter.clone(), cursor: at, acknowledged, dead_letters_after: at };
+                let acknowledged_upto = Position::default();
+                let new = Subscription {
+                    filter: filter.clone(),
+                    cursor: at,
+                    acknowledged,
+                    acknowledged_upto,
+                    dead_letters_after: at,
+                };
                 let subscription = self.subscriptions.entry(name).or_insert(new);
                 subscription.filter = subscription.filter.take().and(filter);
                 if let Some(cursor) = cursor {
                     subscription.cursor = cursor;
                     subscription.acknowledged.clear();
+                    subscription.acknowledged_upto = Position::default();
                 }
             }
             Effect::Deleted { name } => _ = self.subscriptions.remove(&name),
             Effect::Acknowledged { name, after, upto } => {
-                let range = self.entries.range(..=upto).rev().map(|(at, _)| *at).take_while(|at| after < *at);
-                self.subscriptions.entry(name).and_modify(|it| it.acknowledged.extend(range));
+                self.subscriptions.entry(name).and_modify(|it| {
+                    let earlier = self.entries.range(..=upto).rev().map(|(at, _)| *at);
+                    let start = after.max(it.acknowledged_upto);
+                    it.acknowledged.extend(earlier.take_while(|at| start < *at));
+                    if after <= it.acknowledged_upto {
+                        it.acknowledged_upto = it.acknowledged_upto.max(upto.min(at));
+                    }
+                });
             }
             Effect::Session { name, filters, acked, merged } => {
                 self.sessions.entry(name).or_default().change(filters, acked, merged);

@@ -320,6 +320,11 @@ impl History {
         }
     }
 
+    /// Whether a client has ever asked for a subscription.
+    pub(super) fn has_subscribed(&self, client: usize) -> bool {
+        self.of_client.contains_key(&client)
+    }
+
     /// A client's subscriptions that match an event, including those that were withdrawn since the last
     /// [`History::close`].
     pub fn matching(&self, client: usize, event: &Event) -> impl Iterator<Item = &Subscription> {

@@ -51,6 +51,7 @@ pub(crate) mod retries;
 mod routes;
 pub(crate) mod sessions;
 pub(crate) mod shared;
+mod sources;
 pub(crate) mod undetectable;
 pub(crate) mod unjudged;
 mod uploads;

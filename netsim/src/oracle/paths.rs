@@ -3,45 +3,90 @@
 use enroute_types::Time;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::ops::Range;
 
 /// The history of which brokers could reach each other.
 ///
 /// A link counts from some time after both brokers have it, which lets them synchronise and flood it, until it breaks.
 #[derive(Debug, Default)]
 pub(crate) struct Paths {
-    /// The connected component of each broker, from each time on.
-    history: Vec<(Time, Vec<usize>)>,
+    /// The time of each record, and the number of those that are forgotten.
+    times: Vec<Time>,
+    forgotten: usize,
+    /// The connected components of each broker, each with the number of the record from which it has that one.
+    moves: Vec<Vec<(usize, usize)>>,
 }
 
 impl Paths {
     /// Records the links that count from now on.
     pub(crate) fn record(&mut self, now: Time, brokers: usize, links: impl Iterator<Item = [usize; 2]>) {
-        let parts = parts(brokers, links);
-        if self.history.last().is_none_or(|(_, last)| *last != parts) {
-            self.history.push((now, parts));
+        self.moves.resize(brokers, Vec::new());
+        let record = self.times.len();
+        for (moves, part) in self.moves.iter_mut().zip(parts(brokers, links)) {
+            if moves.last().is_none_or(|(_, last)| *last != part) {
+                moves.push((record, part));
+                self.times.resize(record + 1, now);
+            }
         }
+    }
+
+    /// Records that one broker is in another component from now on. It needs an earlier record.
+    pub(crate) fn record_move(&mut self, now: Time, broker: usize, part: usize) {
+        self.moves[broker].push((self.times.len(), part));
+        self.times.push(now);
+    }
+
+    pub(crate) fn has_record(&self) -> bool {
+        !self.times.is_empty()
+    }
+
+    /// A broker's component in the last record.
+    pub(crate) fn part(&self, broker: usize) -> usize {
+        self.part_in(broker, self.times.len())
+    }
+
+    fn part_in(&self, broker: usize, record: usize) -> usize {
+        let moves = &self.moves[broker];
+        moves[moves.partition_point(|(since, _)| *since <= record) - 1].1
+    }
+
+    fn is_joined_in(&self, [a, b]: [usize; 2], record: usize) -> bool {
+        self.part_in(a, record) == self.part_in(b, record)
+    }
+
+    /// The first of some records, and the others in which one of two brokers has moved, in no order.
+    fn turns(&self, brokers: [usize; 2], records: Range<usize>) -> impl Iterator<Item = usize> {
+        let Range { start, end } = records;
+        let moves = brokers.into_iter().filter_map(|broker| self.moves.get(broker));
+        let later = moves.flat_map(move |moves| &moves[moves.partition_point(|(since, _)| *since <= start)..]);
+        std::iter::once(start).chain(later.map(|(since, _)| *since)).filter(move |record| *record < end)
+    }
+
+    /// The number of the first remembered record after a time.
+    fn record_after(&self, time: Time) -> usize {
+        self.times.partition_point(|recorded| *recorded <= time).max(self.forgotten)
     }
 
     /// Whether two brokers were connected throughout a period. There are no links before the first record.
     pub(crate) fn joined(&self, a: usize, b: usize, from: Time, to: Time) -> bool {
-        let first = self.history.partition_point(|&(time, _)| time <= from).saturating_sub(1);
-        let known = self.history.first().is_some_and(|&(time, _)| time <= from);
-        let mut during = self.history[first..].iter().take_while(|&&(time, _)| time <= to);
-        known && during.all(|(_, parts)| parts[a] == parts[b])
+        let next = self.record_after(from);
+        next > self.forgotten
+            && self.turns([a, b], next - 1..self.record_after(to)).all(|record| self.is_joined_in([a, b], record))
     }
 
     /// The start of the connection that two brokers had at a time, or else of their next one.
     pub(crate) fn connected_since(&self, a: usize, b: usize, at: Time) -> Option<Time> {
-        let next = self.history.partition_point(|&(time, _)| time <= at);
-        let is_joined = |(_, parts): &&(Time, Vec<usize>)| parts[a] == parts[b];
-        let current = self.history[..next].iter().rev().take_while(is_joined).last();
-        current.or_else(|| self.history[next..].iter().find(is_joined)).map(|(time, _)| *time)
+        let turns = || self.turns([a, b], self.forgotten..self.times.len());
+        let is_joined = |record: &usize| self.is_joined_in([a, b], *record);
+        let next = self.record_after(at);
+        let last_apart = turns().filter(|record| *record < next && !is_joined(record)).max();
+        let first = turns().filter(|record| Some(*record) > last_apart && is_joined(record)).min();
+        first.map(|record| self.times[record])
     }
 
     /// Forgets the states that had ended at a time.
     pub(crate) fn forget_before(&mut self, horizon: Time) {
-        let current = self.history.partition_point(|&(time, _)| time <= horizon).saturating_sub(1);
-        self.history.drain(..current);
+        self.forgotten = self.record_after(horizon).saturating_sub(1).max(self.forgotten);
     }
 }
 

@@ -72,7 +72,9 @@ impl World {
     pub(crate) fn count_region_copy(&mut self, hop: [usize; 2], frame: &EventFrame) {
         let Some(mesh) = self.net.mesh.as_ref().filter(|_| self.oracle.calm) else { return };
         let archived = &mut self.oracle.region_copies.archived;
-        let events = archived_events_of(&frame.event).into_iter().map(|it| Event::from_bytes(it, &Limits::default()));
+        let events = archived_events_of(&frame.event, &mut Vec::new())
+            .into_iter()
+            .map(|it| Event::from_bytes(it, &Limits::default()));
         for number in events.filter_map(|event| number_of(&event.ok()?)) {
             archived.publications.insert(number);
             *archived.on_links.entry(hop).or_default() += 1;

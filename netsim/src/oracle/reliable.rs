@@ -270,14 +270,23 @@ impl ReliableOracle {
         logs: &[Log<'_>],
         history: &mut History,
     ) {
+        // A client that only publishes has nothing to be judged.
+        let has_received =
+            |it: &Home| self.deliveries.range((it.connection, 0)..=(it.connection, usize::MAX)).next().is_some();
+        let subscribers =
+            Vec::from_iter(homes.iter().filter(|it| history.has_subscribed(it.client) || has_received(it)));
         for (&number, publication) in &self.publications {
             let Some(id) = publication.id else { continue };
-            for home in homes {
+            for &home in &subscribers {
                 if self.judged.contains(&(home.client, number)) || !joins(publication.host, home.host) {
                     continue;
                 }
                 let may_get = is_permitted(bounds, [publication.host, home.host], &publication.event);
                 let must = home.is_owed(publication.host, &publication.event, publication.asked, bounds, history);
+                if !must && !self.deliveries.contains(&(home.connection, number)) {
+                    self.judged.insert((home.client, number));
+                    continue;
+                }
                 let outcome = self.outcome(home, number, publication, id, logs);
                 if let Outcome::Undetectable(loss) = outcome {
                     history.excuse(loss, must.into());

@@ -12,6 +12,7 @@
 //! A retired source is no longer known. A replay that has read up to a source's goodbye is not told about the events that
 //! the source has published offline since then, but must still deliver them when the source returns.
 
+use super::sources::{self, Sources};
 use crate::World;
 use crate::oracle::archive::is_reported_by_archive;
 use crate::oracle::history::History;
@@ -98,11 +99,11 @@ pub(crate) struct Replays {
     /// The events that replays have delivered, without repetitions.
     pub(super) deliveries: u64,
     /// For each broker, the sources with a log that it could reach in a settled network since its start.
-    known_sources: BTreeMap<usize, BTreeSet<usize>>,
+    known_sources: BTreeMap<usize, Sources>,
     /// For each broker, the sources that had durable events when it could reach them in a settled network.
     known_streams: BTreeMap<usize, BTreeSet<usize>>,
     /// The part of those that its log has recorded, which a crash does not take.
-    recorded_sources: BTreeMap<usize, BTreeSet<usize>>,
+    recorded_sources: BTreeMap<usize, Sources>,
     pub(crate) clock_jumps: Vec<ClockJump>,
     /// The incarnations that have ended with a goodbye.
     pub(crate) goodbyes: BTreeSet<(BrokerId, u64)>,
@@ -129,13 +130,14 @@ impl Replays {
     /// Notes that the brokers of a settled network know the sources that they can reach.
     pub(crate) fn meet_sources(&mut self, brokers: usize, sources: &[usize], joins: impl Fn(usize, usize) -> bool) {
         for host in 0..brokers {
-            self.known_sources.entry(host).or_default().extend(sources.iter().filter(|source| joins(**source, host)));
+            self.known_sources.entry(host).or_default();
         }
+        sources::extend(self.known_sources.values_mut().zip(sources::reachable(brokers, sources, joins)));
     }
 
     /// The sources that a broker is sure to know.
     fn known_sources(&self, host: usize) -> BTreeSet<usize> {
-        self.known_sources.get(&host).cloned().unwrap_or_default()
+        self.known_sources.get(&host).map(|known| BTreeSet::clone(known)).unwrap_or_default()
     }
 
     pub(crate) fn has(&self, client: usize) -> bool {
@@ -160,14 +162,12 @@ impl Replays {
 
     /// Notes that later replays need not expect a source.
     pub(crate) fn retire(&mut self, source: usize) {
-        for sources in self.known_sources.values_mut().chain(self.recorded_sources.values_mut()) {
-            sources.remove(&source);
-        }
+        sources::remove(self.known_sources.values_mut().chain(self.recorded_sources.values_mut()), source);
     }
 
     /// Notes that a core broker's log has the sources that it knows.
     pub(crate) fn record_sources(&mut self, host: usize) {
-        self.recorded_sources.insert(host, self.known_sources(host));
+        self.recorded_sources.insert(host, self.known_sources(host).into());
     }
 
     /// Keeps a replay's positions in the archives with its last events, as the client library does.
@@ -388,8 +388,9 @@ impl World {
         let Replays { by_client, known_sources, recorded_sources, .. } = &mut self.oracle.replays;
         recorded_sources.remove(&host);
         known_sources.remove(&host);
+        let known = known_sources.iter_mut().map(|(it, known)| (it, std::sync::Arc::make_mut(known)));
         let requested = by_client.values_mut().map(|it| (&it.host, &mut it.known_sources));
-        for (leaf, sources) in known_sources.iter_mut().chain(requested).filter(|(it, _)| leaves.contains(it)) {
+        for (leaf, sources) in known.chain(requested).filter(|(it, _)| leaves.contains(it)) {
             sources.retain(|source| source == leaf);
         }
     }

@@ -40,6 +40,11 @@ impl Unjudged {
         Unjudged { skipped, while_disconnected, may_lack_more: true, ..Unjudged::default() }
     }
 
+    /// Adds the events that durable subscriptions of real brokers are still owed.
+    pub fn with_waiting(self, [cut_off, without_consumer]: [u64; 2]) -> Unjudged {
+        Unjudged { cut_off, without_consumer, ..self }
+    }
+
     pub(crate) fn missing(&self) -> u64 {
         self.cut_off + self.without_consumer + self.overdue + self.while_disconnected
     }

@@ -1,6 +1,6 @@
 //! Writes a report as CSV files, one per table, for pandas and spreadsheets.
 
-use crate::{ClientLine, Delays, LinkLine, LinkTally, Report, TableLine, Verdict};
+use crate::{ClientLine, Delays, LinkLine, LinkTally, LogLine, Report, TableLine, Verdict};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,7 @@ pub fn write(report: &Report, folder: &Path) -> io::Result<()> {
     load(report, folder)?;
     brokers(report, folder)?;
     times(report, folder)?;
+    logs(report, folder)?;
     usage(report, folder)
 }
 
@@ -32,6 +33,10 @@ pub(crate) fn table(path: PathBuf, head: &str, rows: impl IntoIterator<Item = Ve
 
 fn cells(values: &[&dyn ToString]) -> Vec<String> {
     values.iter().map(|value| value.to_string()).collect()
+}
+
+fn cell(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).unwrap_or_default()
 }
 
 /// Prefixes an apostrophe to a cell that a spreadsheet would evaluate as a formula. Names come from scenarios and
@@ -107,6 +112,15 @@ fn brokers(report: &Report, folder: &Path) -> io::Result<()> {
     table(folder.join("brokers.csv"), head, report.tables.iter().map(row))
 }
 
+fn logs(report: &Report, folder: &Path) -> io::Result<()> {
+    let row = |line: &LogLine| {
+        let rates = [line.month_bytes, line.retention_bytes, line.holds_s].map(cell);
+        [&cells(&[&line.broker, &line.leaf, &line.growth_bytes])[..], &rates].concat()
+    };
+    let head = "broker,leaf,growth_bytes,month_bytes,retention_bytes,holds_s";
+    table(folder.join("logs.csv"), head, report.logs.iter().map(row))
+}
+
 /// Writes a row for each link, direction and interval with traffic.
 fn load(report: &Report, folder: &Path) -> io::Result<()> {
     let (span, mut rows) = (report.load_span_us.max(1), Vec::new());
@@ -123,9 +137,6 @@ fn load(report: &Report, folder: &Path) -> io::Result<()> {
 
 /// Writes the usage of each link, and a row for each direction and interval with a backlog.
 fn usage(report: &Report, folder: &Path) -> io::Result<()> {
-    fn cell(value: Option<impl ToString>) -> String {
-        value.map(|value| value.to_string()).unwrap_or_default()
-    }
     let span = report.load_span_us;
     let mut links = Vec::new();
     let mut backlogs = Vec::new();

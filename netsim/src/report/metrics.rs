@@ -9,9 +9,9 @@ use crate::oracle::history::number_of;
 use crate::wire::Volume;
 use crate::world::network::link::Edge;
 use crate::{Settle, Verdict};
-use enroute_broker::{TrafficKind, event_of, is_control};
+use enroute_broker::{TrafficKind, archived_events_of, event_of, is_control};
 use enroute_filter::{Event, Limits};
-use enroute_types::{Delivery, EventFrame, LeafMessage, Message, Payload, RoutedBody, Time};
+use enroute_types::{BrokerId, Delivery, EventFrame, LeafMessage, Message, Payload, RoutedBody, Time};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -67,6 +67,8 @@ pub(crate) struct Metrics {
     pub(crate) control: BTreeMap<&'static str, Count>,
     pub(crate) events: Count,
     pub(crate) links: Vec<LinkTally>,
+    /// The incomplete pages of archives, by link, side, sender and receiver.
+    archive_pages: BTreeMap<(usize, usize, BrokerId, Option<BrokerId>), Vec<u8>>,
     /// The control and event bytes per second of virtual time.
     pub(crate) seconds: Vec<[u64; 2]>,
     /// The number of closed connections, by reason.
@@ -113,11 +115,35 @@ impl Metrics {
         self.links[link].control.add(bytes);
     }
 
-    pub(crate) fn count_event(&mut self, now: Time, link: usize, side: usize, bytes: u64) {
+    /// Counts a frame of the event channel. One without a client's event is a control message of the streams.
+    pub(crate) fn count_frame(&mut self, now: Time, link: usize, side: usize, frame: &EventFrame, bytes: u64) {
+        let Some(events) = self.published_events(link, side, frame) else {
+            self.at(now, [bytes, 0]);
+            self.control.entry("stream").or_default().add(bytes);
+            return self.links[link].control.add(bytes);
+        };
         self.at(now, [0, bytes]);
-        self.events.add(bytes);
-        self.links[link].events[side] += 1;
+        self.events.messages += events;
+        self.events.bytes += bytes;
+        self.links[link].events[side] += events;
         self.links[link].event_bytes += bytes;
+    }
+
+    /// The number of clients' events that a frame carries, if it has any or a part of one. Those in a page of an archive
+    /// count with its last chunk.
+    fn published_events(&mut self, link: usize, side: usize, frame: &EventFrame) -> Option<u64> {
+        if !is_control(&frame.event) || event_of(&frame.event, &Limits::default()).is_some() {
+            return Some(1);
+        }
+        let way = (link, side, frame.id.origin, frame.destinations.first().copied());
+        let mut page = self.archive_pages.remove(&way).unwrap_or_default();
+        let collected = page.len();
+        let events = archived_events_of(&frame.event, &mut page).len() as u64;
+        let has_grown = page.len() > collected;
+        if !page.is_empty() {
+            self.archive_pages.insert(way, page);
+        }
+        (events > 0 || has_grown).then_some(events)
     }
 
     /// Counts bytes that leave one side of a link.

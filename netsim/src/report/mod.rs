@@ -8,6 +8,7 @@ pub mod html;
 pub(crate) mod incidents;
 pub(crate) mod latency;
 pub(crate) mod load;
+pub(crate) mod logs;
 pub(crate) mod metrics;
 pub(crate) mod period;
 pub(crate) mod print;
@@ -16,7 +17,7 @@ mod usage_table;
 pub(crate) mod verdict;
 
 use crate::world::network::link::Edge;
-use crate::{Count, Coverage, Delays, Incident, LinkTally, Scenario, Unjudged, Verdict, World};
+use crate::{Count, Coverage, Delays, Incident, LinkTally, LogLine, Scenario, Unjudged, Verdict, World};
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,7 +62,8 @@ pub struct Report {
     pub clients: Vec<ClientLine>,
     /// The length of an interval in [`LinkLine::load`], in microseconds.
     pub load_span_us: u64,
-    /// The events that crossed links, with their bytes.
+    /// The copies of published events that crossed links, with the bytes of their frames. Real brokers count all frames
+    /// of their streams here.
     pub events: Count,
     /// The publications during whose whole lifetime the network was converged.
     pub calm_publications: u64,
@@ -95,6 +97,8 @@ pub struct Report {
     pub overloaded: Vec<String>,
     /// The figures of each link.
     pub links: Vec<LinkLine>,
+    /// The figures of each broker's log, if the scenario has leaves and publishes.
+    pub logs: Vec<LogLine>,
     /// The oracle's checks and excused losses.
     #[serde(flatten)]
     pub coverage: Coverage,
@@ -281,6 +285,7 @@ impl Report {
             usage: usage(link, edge),
         });
         let links = links.collect();
+        let logs = record.as_ref().and_then(|it| Some(world.log_lines(it.log_marks.as_ref()?, it.basis())));
         let millidegrees = |degrees: f64| (degrees * 1e3).round() as i32;
         let places = scenario.topology.places.iter();
         let report = Report {
@@ -318,6 +323,7 @@ impl Report {
             basis: record.map(|record| record.basis()),
             overloaded: Vec::new(),
             links,
+            logs: logs.unwrap_or_default(),
             coverage: Coverage::of(&world.oracle.history),
             early_losses: world.metrics.early_losses.unwrap_or(0),
             uncounted: world.unjudged(),

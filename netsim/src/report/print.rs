@@ -24,6 +24,10 @@ impl fmt::Display for Report {
         self.write_incidents(f)?;
         self.write_links(f)?;
         self.write_usage(f)?;
+        for logs in self.log_tables() {
+            writeln!(f, "\n{}", logs.heading)?;
+            table(f, &logs.head, &logs.rows)?;
+        }
         self.write_control(f)?;
         self.write_tables(f)?;
         if !self.overloaded.is_empty() {
@@ -103,6 +107,9 @@ impl Report {
 
     fn write_links(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "\nevents crossed links {} times ({} bytes)", self.events.messages, self.events.bytes)?;
+        if self.real {
+            writeln!(f, "  real brokers count the acknowledgements and other messages of their streams as events")?;
+        }
         if let Some(comparison) = self.path_comparison() {
             writeln!(f, "  {comparison}")?;
             writeln!(

@@ -133,6 +133,8 @@ struct Link {
 pub(crate) struct Usage {
     pub(crate) period: Period,
     pub(crate) cycles: Cycles,
+    /// The bytes that each broker had stored at the first publication.
+    pub(super) log_marks: Option<Vec<u64>>,
     links: Vec<Link>,
     /// The time at which a publication first reached a broker over a link.
     reached: HashMap<(usize, usize), Time>,

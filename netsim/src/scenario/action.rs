@@ -23,8 +23,12 @@ pub enum Action {
     Subscribe { client: usize, name: String, filter: Filter, wait: bool },
     /// Withdraw a subscription, if there is one of that name.
     Unsubscribe { client: usize, name: String },
-    /// Withdraw all subscriptions of all clients.
+    /// Withdraw all subscriptions of all clients, and delete the durable ones.
     UnsubscribeAll,
+    /// Attach to a durable subscription at the client's broker, and create it or change its filter if necessary.
+    SubscribeDurably { client: usize, name: String, filter: Filter, shared: bool },
+    /// Acknowledge the events that a sole consumer has received, except for the last ones.
+    Acknowledge { client: usize, name: String, but: usize },
     /// Make an advertisement.
     Advertise { client: usize, name: String, filter: Filter },
     /// Withdraw an advertisement, if there is one of that name.
@@ -39,6 +43,8 @@ pub enum Action {
     Cut(usize),
     /// Heal a link.
     Heal(usize),
+    /// Cut and heal a link repeatedly, while the following actions run.
+    Flap { link: usize, times: u32, down: Duration, up: Duration },
     /// Block a link for a while.
     Stall(usize, Duration),
     /// Cut all links between groups of brokers. The brokers that are in no group form one more.

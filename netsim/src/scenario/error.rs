@@ -106,6 +106,14 @@ impl ScenarioError {
     pub(crate) fn value(what: impl Into<String>) -> ScenarioError {
         ScenarioError::Value { what: what.into() }
     }
+
+    /// The error for a text that its reader has not seen.
+    pub(crate) fn without_line(self) -> ScenarioError {
+        match self {
+            ScenarioError::At { error, .. } => *error,
+            error => error,
+        }
+    }
 }
 
 /// The least Jaro-Winkler similarity of a suggested name.

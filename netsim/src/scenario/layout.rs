@@ -39,6 +39,11 @@ impl Layout {
             settings,
         })
     }
+
+    /// Whether real brokers need invitations, which are also what restricts them.
+    pub fn is_closed(&self) -> bool {
+        self.settings.closed || !self.settings.bounds.is_empty()
+    }
 }
 
 /// Reads a bandwidth as a scenario has it: bytes per second, or a rate such as `10 Mbit/s`.

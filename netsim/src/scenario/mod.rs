@@ -17,6 +17,7 @@ mod publish;
 pub(crate) mod rates;
 pub(crate) mod reader;
 pub(crate) mod recording;
+pub(crate) mod repeat;
 pub(crate) mod run;
 pub(crate) mod runner;
 pub(crate) mod script;
@@ -37,7 +38,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A network and a list of steps.
+/// A network and a list of steps. In a file, an entry of any list can be repeated with `for`, for the lists in `names`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
@@ -80,6 +81,9 @@ pub struct Scenario {
     /// Whether brokers require signatures on relayed records, as real brokers always do.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub signed: bool,
+    /// Whether every broker has an invitation. That adds to each handshake, and a hub tells a restricted leaf less.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub closed: bool,
     /// Brokers whose invitations restrict publishing and subscribing. Their clients may still try anything.
     #[serde(default, rename = "bound", skip_serializing_if = "Vec::is_empty")]
     pub bounds: Vec<BoundPlan>,

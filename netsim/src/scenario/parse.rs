@@ -89,6 +89,14 @@ pub(crate) fn parse(text: &str) -> Result<Scenario, ScenarioError> {
     parse_steps::<()>(text, |_| false).map(|(scenario, _)| scenario)
 }
 
+/// Reads a scenario whose file a program has changed, so that an error has no line.
+pub(crate) fn from_table(table: &toml::Table) -> Result<Scenario, ScenarioError> {
+    let text = table.to_string();
+    let mut document = DeTable::parse(&text)?;
+    super::repeat::expand(&text, document.get_mut()).map_err(ScenarioError::without_line)?;
+    Ok(Scenario::deserialize(toml::Deserializer::from(document))?)
+}
+
 /// Reads a scenario for real brokers. The steps that only they accept are read as `F`, and returned with their places
 /// among all steps. This accepts the simulator's steps too, because `netsim up` skips them.
 ///
@@ -104,6 +112,7 @@ fn parse_steps<F: DeserializeOwned>(
 ) -> Result<(Scenario, Vec<(usize, F)>), ScenarioError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut document = DeTable::parse(text)?;
+    super::repeat::expand(text, document.get_mut())?;
     let lines = Lines::of(text, document.get_ref());
     let mut faults = Vec::new();
     if let Some(DeValue::Array(steps)) = document.get_mut().get_mut("step").map(Spanned::get_mut) {

@@ -2,9 +2,11 @@
 
 use super::error::ensure;
 use crate::ScenarioError;
+use enroute_filter::topic::level_name;
 use enroute_filter::{Event, Timestamp, ValueRef};
 use enroute_types::Mode;
 use serde::{Deserialize, Deserializer};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Once;
@@ -22,6 +24,7 @@ pub(crate) struct Playback {
     pub(crate) skip: usize,
     pub(crate) time: Option<String>,
     pub(crate) speed: Option<f64>,
+    pub(crate) topic: Option<String>,
 }
 
 /// The key in [`Playback::clients`] for the events without a value.
@@ -29,6 +32,9 @@ const NO_VALUE: &str = "";
 
 /// The key in [`Playback::clients`] that `client = "NAME"` stands for.
 const EVERY_EVENT: &str = "<every event>";
+
+/// The attribute that takes the room of a message's body, because a simulated payload is the publication's number.
+const BODY: &str = "body.json";
 
 /// Reads the clients by value, or the name of the only one.
 pub(crate) fn clients<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
@@ -55,7 +61,7 @@ impl Playback {
         let is_consistent = self.by.is_empty() || !self.clients.contains_key(EVERY_EVENT);
         ensure(is_consistent, "`client` and `by` conflict in `replay`; remove `by`, or list `clients` for its values")?;
         let is_clear = !self.by.is_empty() || self.clients.len() == 1 || self.clients.contains_key(NO_VALUE);
-        ensure(is_clear, "`replay` needs one `client`, or an attribute `by` and the `clients` for its values")
+        ensure(is_clear, "`replay` needs one `client`, or an attribute `by` that selects one")
     }
 
     /// The events to publish in their order, with the time until the next one is due.
@@ -92,15 +98,12 @@ impl Playback {
     ///
     /// # Errors
     /// [`ScenarioError::UnknownClient`] if there is none for the event's value.
-    pub(crate) fn client(&self, event: &Event) -> Result<&str, ScenarioError> {
+    pub(crate) fn client(&self, event: &Event) -> Result<Cow<'_, str>, ScenarioError> {
         let (by, value) = (&self.by, event.get(&self.by));
-        let text = match value {
-            Some(ValueRef::String(text)) => text.to_owned(),
-            Some(ValueRef::Int(number)) => number.to_string(),
-            Some(ValueRef::Float(number)) => number.to_string(),
-            Some(ValueRef::Bool(flag)) => flag.to_string(),
-            Some(ValueRef::Time(_)) | None => NO_VALUE.to_owned(),
-        };
+        let text = text_of(value).unwrap_or_else(|| NO_VALUE.to_owned());
+        if self.clients.is_empty() && text != NO_VALUE {
+            return Ok(text.into());
+        }
         let client = self.clients.get(&text).or_else(|| match value {
             _ if by.is_empty() => self.clients.values().next(),
             Some(ValueRef::String(_)) => None,
@@ -110,7 +113,58 @@ impl Playback {
             }
         });
         let name = || if value.is_some() { format!("{by} = {text}") } else { format!("{by} IS NULL") };
-        client.map(String::as_str).ok_or_else(|| ScenarioError::UnknownClient { name: name() })
+        client.map(Cow::from).ok_or_else(|| ScenarioError::UnknownClient { name: name() })
+    }
+
+    /// The event as it is published. With a topic, it has the attributes and the size of an MQTT message.
+    pub(crate) fn message(&self, event: &Event) -> Result<Event, ScenarioError> {
+        let Some(pattern) = &self.topic else { return Ok(event.clone()) };
+        let failed = |reason: String| ScenarioError::value(format!("{}: {reason}", self.file.display()));
+        let topic = topic_of(pattern, event).map_err(failed)?;
+        let levels = topic.split('/').enumerate().map(|(index, level)| (level_name(index), level));
+        let mut message = event.to_builder();
+        for (name, text) in levels.chain([("topic".to_owned(), topic.as_str())]) {
+            match event.get(&name) {
+                None => message = message.attribute(name, text),
+                Some(own) if own.as_str() == Some(text) => {}
+                Some(_) => {
+                    return Err(failed(format!("the field '{name}' of an event contradicts its topic {topic:?}")));
+                }
+            }
+        }
+        // A large document keeps its body.
+        if !event.is_wide() {
+            message = message.attribute(BODY, event.to_json().as_str());
+        }
+        message.build().map_err(|error| failed(format!("an event cannot be a message on {topic:?}: {error}")))
+    }
+}
+
+/// Replaces each `{FIELD}` in a pattern by the event's value.
+fn topic_of(pattern: &str, event: &Event) -> Result<String, String> {
+    let mut topic = String::new();
+    let mut rest = pattern;
+    while let Some((before, after)) = rest.split_once('{') {
+        let (field, after) = after.split_once('}').ok_or_else(|| format!("the topic {pattern:?} lacks a `}}`"))?;
+        topic += before;
+        topic += &text_of(event.get(field)).ok_or_else(|| format!("an event has no field '{field}' for its topic"))?;
+        rest = after;
+    }
+    topic += rest;
+    match topic.is_empty() || topic.contains(['+', '#']) {
+        true => Err(format!("the topic {topic:?} is empty or has a wildcard")),
+        false => Ok(topic),
+    }
+}
+
+/// The value of a field as a name, unless it is a time or absent.
+pub(crate) fn text_of(value: Option<ValueRef<'_>>) -> Option<String> {
+    match value? {
+        ValueRef::String(text) => Some(text.to_owned()),
+        ValueRef::Int(number) => Some(number.to_string()),
+        ValueRef::Float(number) => Some(number.to_string()),
+        ValueRef::Bool(flag) => Some(flag.to_string()),
+        ValueRef::Time(_) => None,
     }
 }
 
@@ -158,6 +212,7 @@ mod tests {
             skip: 0,
             time: Some("at".into()),
             speed: Some(10.0),
+            topic: None,
         };
         let found = |replay: &Playback| -> Vec<(Option<i64>, u128)> {
             let number = |event: &Event| match event.get("n") {

@@ -45,11 +45,11 @@ impl Script {
             }
         };
         replay.clients.values().try_for_each(|client| self.names.client(client).map(drop))?;
-        let by = |(event, until)| Ok((self.names.client(replay.client(event)?)?, event, until));
+        let by = |(event, until)| Ok((self.names.client(&replay.client(event)?)?, replay.message(event)?, until));
         let publications: Vec<_> =
             replay.events(&recording.events)?.into_iter().map(by).collect::<Result<_, ScenarioError>>()?;
         Ok(Box::new(publications.into_iter().flat_map(move |(client, event, until)| {
-            [Action::Publish { client, event: event.clone(), mode: replay.mode }, Action::Wait(until)]
+            [Action::Publish { client, event, mode: replay.mode }, Action::Wait(until)]
         })))
     }
 

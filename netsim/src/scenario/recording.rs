@@ -14,7 +14,7 @@ const DELIMITER_HINT: &str = "name the delimiter in a first line such as `sep=;`
 #[derive(Debug, Default)]
 pub(crate) struct Recording {
     /// The events, each with its first line.
-    pub(super) events: Vec<(usize, Event)>,
+    pub(crate) events: Vec<(usize, Event)>,
     warnings: Vec<String>,
 }
 
@@ -27,7 +27,7 @@ pub fn read_events(path: &Path) -> Result<Vec<Event>, ScenarioError> {
 }
 
 impl Recording {
-    pub(super) fn read(path: &Path) -> Result<Recording, ScenarioError> {
+    pub(crate) fn read(path: &Path) -> Result<Recording, ScenarioError> {
         let failed = |line: usize, reason: String| ScenarioError::Events { path: path.to_owned(), line, reason };
         let mut source = Source::new(File::open(path).map_err(|error| failed(0, error.to_string()))?);
         let records = Records::begin(&mut source, &RecordOptions::of_file(Some(path)));
@@ -51,7 +51,7 @@ impl Recording {
     }
 
     /// Prints the warnings to standard error. An experiment reads a file for each run, but warns only once.
-    pub(super) fn warn(&self, path: &Path) {
+    pub(crate) fn warn(&self, path: &Path) {
         static WARNED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
         if !self.warnings.is_empty() && WARNED.lock().is_ok_and(|mut warned| warned.insert(path.to_owned())) {
             for warning in &self.warnings {

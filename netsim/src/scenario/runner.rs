@@ -24,12 +24,13 @@ pub enum Runner {
 
 /// The runners of each step. Only `run` accepts the variants of [`Step`] that are not listed. The steps without `Run`
 /// are the faults of the package `enroute-real`, which defines their fields.
-const TABLE: [(&[Runner], &[&str]); 6] = [
+const TABLE: [(&[Runner], &[&str]); 7] = [
     (
         &[Run, Later, Real, Do],
         &["cut", "heal", "heal-all", "partition", "slow", "stall", "crash", "stop", "restart", "restart-all"],
     ),
-    (&[Run, Later], &["flap", "dial-again", "fill-disk", "fail-disk", "lie", "suspend", "fail-over", "set-clock"]),
+    (&[Run, Later, Real], &["flap"]),
+    (&[Run, Later], &["dial-again", "fill-disk", "fail-disk", "lie", "suspend", "fail-over", "set-clock"]),
     (&[Run, Real, Do], &["settle"]),
     (
         &[Run, Real],
@@ -49,6 +50,11 @@ const TABLE: [(&[Runner], &[&str]); 6] = [
             "traffic",
             "expect",
             "configure",
+            "choose-links",
+            "set-archive",
+            "set-retention",
+            "subscribe-durably",
+            "acknowledge",
         ],
     ),
     (&[Real, Do], &["freeze", "thaw"]),
@@ -89,6 +95,10 @@ impl Runner {
         let runners = Runner::of_step(name);
         if runners.contains(&self) {
             return Ok(());
+        }
+        if self == Later && runners.contains(&Run) {
+            let reason = "which is not a fault or repair that can begin while other steps run";
+            return Err(ScenarioError::value(format!("{self} does not accept the step `{name}`, {reason}")));
         }
         let others: Vec<String> = runners.iter().map(Runner::to_string).collect();
         let others = match &others[..] {
@@ -177,7 +187,8 @@ mod tests {
     fn a_refusal_names_the_runners_of_the_step() {
         let refusal = |runner: Runner, name| runner.check(name).unwrap_err().to_string();
         assert_eq!(refusal(Do, "chaos"), "`do` does not accept the step `chaos`, which works only with `run`");
-        assert!(refusal(Later, "settle").ends_with("which works only with `run`, `real` and `do`"));
+        assert!(refusal(Do, "flap").ends_with("which works only with `run`, `later` and `real`"));
+        assert!(refusal(Later, "sleep").ends_with("is not a fault or repair that can begin while other steps run"));
         assert_eq!(refusal(Run, "carsh"), "there is no step `carsh`; did you mean `crash`?");
         assert_eq!(refusal(Real, "a\nbcdef"), "there is no step `a\\nbcdef`; netsim's README lists the steps");
     }

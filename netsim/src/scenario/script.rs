@@ -143,10 +143,9 @@ impl Script {
             Step::Unsubscribe { name, .. } => Action::Unsubscribe { client, name },
             Step::UnsubscribeAll => Action::UnsubscribeAll,
             Step::SubscribeDurably { name, filter, shared, .. } => {
-                let filter = self.filter(filter)?;
-                simulator_only(move |world| world.subscribe_durably(client, &name, filter, shared))
+                Action::SubscribeDurably { client, name, filter: self.filter(filter)?, shared }
             }
-            Step::Acknowledge { name, but, .. } => simulator_only(move |world| world.acknowledge(client, &name, but)),
+            Step::Acknowledge { name, but, .. } => Action::Acknowledge { client, name, but },
             Step::FindDurable { name, .. } => simulator_only(move |world| world.find_durable(client, &name)),
             Step::Forget { name, .. } => simulator_only(move |world| world.forget(client, &name)),
             Step::Join { group, filter, by, .. } => {
@@ -172,8 +171,8 @@ impl Script {
                 let event = event.map_or_else(|| Ok(self.traffic.event()), |line| read_event(&line))?;
                 simulator_only(move |world| world.request(client, &event))
             }
-            Step::Replay { file, by, clients, mode, gap_us, limit, skip, time, speed } => {
-                return self.replay(Playback { file, by, clients, mode, gap_us, limit, skip, time, speed });
+            Step::Replay { file, by, clients, mode, gap_us, limit, skip, time, speed, topic } => {
+                return self.replay(Playback { file, by, clients, mode, gap_us, limit, skip, time, speed, topic });
             }
             Step::Traffic(stream) => return self.stream(number, stream),
             Step::Later { after_ms, step } => {
@@ -195,8 +194,7 @@ impl Script {
             }
             Step::Stall { ms, .. } => Action::Stall(link, Duration::from_millis(ms)),
             Step::Flap { times, down_ms, up_ms, .. } => {
-                let [down, up] = [down_ms, up_ms].map(Duration::from_millis);
-                simulator_only(move |world| world.flap(link, times, down, up))
+                Action::Flap { link, times, down: Duration::from_millis(down_ms), up: Duration::from_millis(up_ms) }
             }
             Step::Partition { groups } => {
                 let group = |group: &Vec<String>| group.iter().map(|name| names.broker(name)).collect();

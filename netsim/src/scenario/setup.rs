@@ -101,6 +101,7 @@ pub(crate) fn network(scenario: &Scenario, seed: u64) -> Result<Settings, Scenar
         config: Config { merging, ..scenario.times.config() },
         log_parts: scenario.log_parts,
         signed: scenario.signed,
+        closed: scenario.closed,
         bounds,
         domain: scenario.domain,
         seed,

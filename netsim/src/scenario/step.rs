@@ -173,7 +173,8 @@ pub enum Step {
         /// The attribute that selects the publisher. It may be empty if there is only one.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         by: String,
-        /// The client for each value of that attribute. A file names a single publisher as `client = "NAME"`.
+        /// The client for each value of that attribute. A file names a single publisher as `client = "NAME"`. Default:
+        /// the client whose name is that value.
         #[serde(default, alias = "client", deserialize_with = "super::playback::clients")]
         clients: BTreeMap<String, String>,
         /// The delivery guarantee.
@@ -193,6 +194,9 @@ pub enum Step {
         /// The speed-up relative to those times.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         speed: Option<f64>,
+        /// The topic on which each event is published as a message with a body. `{FIELD}` is the value of that field.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        topic: Option<String>,
     },
     /// Publishes for a while, at a rate that may change.
     Traffic(Stream),

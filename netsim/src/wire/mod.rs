@@ -28,6 +28,8 @@ use std::time::Duration;
 /// Each end's part of TLS, the negotiation of protocols, the identification, the hellos and the first pings, fitted to
 /// real runs.
 pub(crate) const HANDSHAKE: Volume = Volume::new(3_680, 13);
+/// Each end's part of the invitations in the hellos and of the exchange of revocations, also fitted.
+pub(crate) const INVITATION: Volume = Volume::new(1_400, 0);
 /// Each end's part of a ping, with the negotiation and the end of its stream, also fitted.
 const PING: Volume = Volume::new(164, 3);
 /// The multiplexer's own pings and responses in each [`PING_PAUSE`], unless the link is quiet.

@@ -41,6 +41,10 @@ impl World {
                     self.end_replay(client);
                 }
             }
+            Action::SubscribeDurably { client, name, filter, shared } => {
+                self.subscribe_durably(client, &name, filter, shared);
+            }
+            Action::Acknowledge { client, name, but } => _ = self.acknowledge(client, &name, but),
             Action::Advertise { client, name, filter } => _ = self.advertise(client, &name, filter),
             Action::Unadvertise { client, name } => {
                 if self.clients[client].advertisements.contains_key(&*name) {
@@ -52,6 +56,7 @@ impl World {
             Action::Publish { client, event, mode } => _ = self.publish_as(client, &event, mode),
             Action::Cut(link) => self.cut(link),
             Action::Heal(link) => self.heal(link),
+            Action::Flap { link, times, down, up } => self.flap(link, times, down, up),
             Action::Stall(link, span) => self.stall(link, span),
             Action::Partition(groups) => self.partition(&groups),
             Action::Crash(broker) => self.crash(broker),

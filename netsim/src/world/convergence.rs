@@ -123,11 +123,13 @@ impl World {
         loop {
             let next = self.scheduler.next_time();
             let has_work = self.scheduler.has_work() || !self.background_stops.is_empty();
-            if !has_work && self.clients.open.is_empty() && !self.can_leaf_attach() && !self.has_unconfirmed_path() {
-                let quiet_at = self.scheduler.last_activity.max(start) + quiet;
+            let quiet_at = self.scheduler.last_activity.max(start) + quiet;
+            // The further conditions look at every broker, so they must not be tested after each idle timer.
+            let is_quiet = !has_work && self.clients.open.is_empty() && next.is_none_or(|next| next > quiet_at);
+            if is_quiet && !self.can_leaf_attach() && !self.has_unconfirmed_path() {
                 // A broker without links narrows its scope without any output, and may be in the pause after that.
                 let pause_end = quiet_at + self.settings.config.scope_pause;
-                if next.is_none_or(|next| next > pause_end || next > quiet_at && !self.has_unsynchronised_broker()) {
+                if next.is_none_or(|next| next > pause_end || !self.has_unsynchronised_broker()) {
                     self.now = self.now.max(quiet_at);
                     if !std::mem::take(&mut may_await_questions) || !self.await_questions_of_full_leaves() {
                         break;
@@ -304,6 +306,7 @@ impl World {
             }
         }
         let delay = self.settings.config.stream_age / 2;
-        self.oracle.durable.judge(&self.oracle.reliable, joins, &logs, self.now, delay, &mut self.oracle.history);
+        let promises = (&self.oracle.reliable, &self.settings.bounds);
+        self.oracle.durable.judge(promises, joins, &logs, self.now, delay, &mut self.oracle.history);
     }
 }

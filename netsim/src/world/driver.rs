@@ -377,7 +377,7 @@ impl World {
         let edge = self.net.connections[&number].edge;
         let bytes = enroute_wire::event_frame_size(&frame) as u64;
         self.send_to_deposed(link, |link| Input::Event { link, frame: frame.clone() });
-        self.metrics.count_event(self.now, edge, side, bytes);
+        self.metrics.count_frame(self.now, edge, side, &frame, bytes);
         let connection = &self.net.connections[&number];
         if connection.wire.is_some() {
             self.drive_wire(number, |wire, _, _| wire.send_event(side, frame, leaves));

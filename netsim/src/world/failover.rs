@@ -85,6 +85,8 @@ impl World {
         let halts_at = leader.halts_at;
         let down_at = if detected_at < leader.thaws_at { detected_at } else { halts_at + detected_at.since(self.now) };
         let [sent, received] = [side, 1 - side].map(|end| connection.ends[end].control.in_flight().cloned().collect());
+        let edge = connection.edge;
+        self.net.note_change(edge);
         self.drive_wire(id, |wire, now, sink| wire.set_line(None, now, sink));
         self.schedule(down_at, SimEvent::Down { connection: id, side: 1 - side });
         for message in Vec::into_iter(sent) {

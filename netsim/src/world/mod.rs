@@ -86,6 +86,8 @@ pub struct Settings {
     pub log_parts: Option<NonZeroUsize>,
     /// Whether brokers require signatures on relayed records.
     pub signed: bool,
+    /// Whether every broker has an invitation.
+    pub closed: bool,
     /// The restrictions of some brokers, which the others enforce.
     pub bounds: Bounds,
     /// The domain of random events and filters.
@@ -482,7 +484,7 @@ impl World {
             usage.count_arrival(connection.edge, input);
         }
         if connection.is_over() {
-            self.net.connections.remove(&number);
+            self.net.remove_connection(number);
         }
         if let Some(Input::Event { frame, .. }) = &input {
             self.count_recovery_copy(edge, frame);
@@ -534,6 +536,7 @@ impl World {
         match &input {
             Input::LinkUp { .. } | Input::LinkDown { .. } => self.trace(host, &input),
             Input::PublishAs { event, .. } => {
+                self.mark_logs();
                 self.metrics.count_publication(event, self.now);
                 self.charge_input(host, event.as_bytes().len());
             }

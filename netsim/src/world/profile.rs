@@ -3,6 +3,7 @@
 use crate::World;
 use enroute_broker::{Config, DeliveryToken, Input};
 use enroute_filter::Filter;
+use enroute_types::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -92,8 +93,17 @@ impl World {
         self.hosts[host].profile = profile;
         self.note_key_share(host);
         if self.hosts[host].core.is_some() {
-            self.crash(host);
-            self.start(host);
+            self.restart_with_settings(host);
+        }
+    }
+
+    /// Restarts a broker whose settings have changed. Before any time has passed, that is no outage of the workload.
+    pub(crate) fn restart_with_settings(&mut self, host: usize) {
+        let usage = self.metrics.usage.take_if(|_| self.now == Time(0));
+        self.crash(host);
+        self.start(host);
+        if usage.is_some() {
+            self.metrics.usage = usage;
         }
     }
 }

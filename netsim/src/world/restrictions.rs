@@ -5,17 +5,20 @@
 use crate::World;
 use crate::oracle::history::number_of;
 use crate::oracle::reliable::ReliableEvent;
-use enroute_broker::{Bound, Input, event_of, without_retained};
+use enroute_broker::{Bound, Input, LeafInvitation, Membership, event_of, without_retained};
 use enroute_filter::Event;
 use enroute_types::{EventFrame, LinkId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// A time at which no scenario has ended, in seconds since 1970.
+const INVITATION_EXPIRY: u64 = 1_800_000_000;
+
 /// The restrictions of brokers, by broker index.
 pub type Bounds = BTreeMap<usize, Arc<Bound>>;
 
 /// Whether an event may travel from its source broker to another one. Local delivery is never restricted.
-pub(crate) fn is_permitted(bounds: &Bounds, [from, to]: [usize; 2], event: &Event) -> bool {
+pub fn is_permitted(bounds: &Bounds, [from, to]: [usize; 2], event: &Event) -> bool {
     let may_leave = || bounds.get(&from).is_none_or(|bound| bound.may_publish(event));
     let may_enter = || bounds.get(&to).is_none_or(|bound| bound.may_get(event));
     from == to || may_leave() && may_enter()
@@ -27,8 +30,8 @@ impl World {
         if let Some(own) = self.settings.bounds.get(&host).filter(|_| self.net.is_leaf(host)).cloned() {
             self.feed_alone(host, Input::KeepForbiddenLocal(Some(own)));
         }
-        let others = self.settings.bounds.iter().filter(|(other, _)| **other != host && !self.net.is_leaf(**other));
-        let told = others.map(|(&other, bound)| (self.hosts[other].id, bound.clone())).collect::<Vec<_>>();
+        let others = self.net.restricted_hubs.iter().filter(|other| **other != host && !self.net.is_leaf(**other));
+        let told = Vec::from_iter(others.map(|other| (self.hosts[*other].id, self.settings.bounds[other].clone())));
         for (broker, bound) in told {
             self.feed(host, Input::Bound { broker, bound: Some(bound) });
         }
@@ -68,8 +71,22 @@ impl World {
 
     /// Gives a parent the restriction of the leaf on a new link.
     pub(crate) fn send_leaf_restriction(&mut self, [leaf, parent]: [usize; 2], link: LinkId) {
-        if let Some(bound) = self.settings.bounds.get(&leaf).cloned() {
-            self.feed_alone(parent, Input::LeafBound { link, bound });
+        let Some(bound) = self.settings.bounds.get(&leaf).cloned() else { return };
+        if !self.settings.closed {
+            return self.feed_alone(parent, Input::LeafBound { link, bound });
         }
+        let invitation = LeafInvitation {
+            expires_at: INVITATION_EXPIRY,
+            publish: Some(bound.publish.clone()),
+            subscribe: Some(bound.subscribe.clone()),
+            ..LeafInvitation::default()
+        };
+        self.feed_alone(parent, Input::LeafTrust { link, is_restricted: true });
+        self.feed_alone(parent, Input::LeafRights { link, readable: vec![bound.subscribe.clone()] });
+        self.feed_alone(parent, Input::LeafBound { link, bound });
+        self.feed_alone(
+            parent,
+            Input::Membership(Box::new(Membership::Admitted { link, invitation: Some(invitation) })),
+        );
     }
 }

@@ -92,7 +92,8 @@ impl World {
     /// Notes the first link of a run. A slow clock of a core broker hides the earlier pauses, which nothing else shows.
     pub(crate) fn note_first_link(&mut self, host: usize) {
         let is_slow = |other: usize| !self.net.is_leaf(other) && self.hosts[other].disk.clock_offset_us < 0;
-        let has_slow_peer = (0..self.hosts.len()).any(|other| other != host && is_slow(other));
+        let has_paused = !self.hosts[host].first_pauses.is_empty();
+        let has_slow_peer = has_paused && (0..self.hosts.len()).any(|other| other != host && is_slow(other));
         let machine = &mut self.hosts[host];
         machine.first_links.insert(machine.incarnation, self.now);
         let pauses = std::mem::take(&mut machine.first_pauses);

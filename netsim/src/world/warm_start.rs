@@ -199,8 +199,7 @@ impl World {
                 let link = Connection::link(self.net.next_connection, side);
                 links[hosts[side]].push((link, self.neighbour(&connection, side)));
             }
-            self.net.connections.insert(self.net.next_connection, connection);
-            self.net.next_connection += 1;
+            self.net.add_connection(connection);
             self.net.edges[edge].is_trusted = true;
         }
         links
@@ -208,11 +207,9 @@ impl World {
 
     /// Schedules the connection of a starting broker's clients.
     pub(crate) fn connect_clients_soon(&mut self, host: usize) {
-        for client in 0..self.clients.len() {
-            if self.clients[client].host == host {
-                let at = self.after([1_000, 10_000]);
-                self.schedule(at, SimEvent::Connect { client, generation: self.hosts[host].generation });
-            }
+        for client in self.clients.at(host) {
+            let at = self.after([1_000, 10_000]);
+            self.schedule(at, SimEvent::Connect { client, generation: self.hosts[host].generation });
         }
     }
 }

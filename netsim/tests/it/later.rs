@@ -106,5 +106,6 @@ fn suspends_and_failovers_can_be_scheduled() {
 fn other_steps_are_refused_by_name() {
     let scenario = Scenario::parse(&scenario(&[(1, "backup", "a")], PUBLISH)).expect("a scenario");
     let error = Run::new(scenario, 1).err().expect("a refusal").to_string();
-    assert_eq!(error, "line 8: `later` does not accept the step `backup`, which works only with `run`");
+    let reason = "which is not a fault or repair that can begin while other steps run";
+    assert_eq!(error, format!("line 8: `later` does not accept the step `backup`, {reason}"));
 }

@@ -164,11 +164,21 @@ pub fn forbidden_as_gap(body: &Bytes) -> Option<Bytes> {
     Some(replacement.to_bytes(stream, named))
 }
 
-/// The events in a page of an archive, if the body has all of that page. Only the simulator uses it, and it may change.
-pub fn archived_events_of(body: &Bytes) -> Vec<Bytes> {
+/// The events in a page of an archive, if the body has the last chunk of that page. `page` collects the earlier chunks.
+/// Only the simulator uses it, and it may change.
+pub fn archived_events_of(body: &Bytes, page: &mut Vec<u8>) -> Vec<Bytes> {
     let message = StreamMessage::read(body).map(|it| it.message);
     let Some(StreamMessage::Signal(Signal::Archive(message))) = message else { return Vec::new() };
-    let ArchiveMessage::Chunk { offset: 0, is_last: true, bytes, .. } = *message else { return Vec::new() };
+    let ArchiveMessage::Chunk { offset, is_last, bytes, .. } = *message else { return Vec::new() };
+    if offset > page.len() {
+        return Vec::new();
+    }
+    page.truncate(offset);
+    page.extend_from_slice(&bytes);
+    if !is_last {
+        return Vec::new();
+    }
+    let bytes = Bytes::from(std::mem::take(page));
     let entries = Page::read(&bytes).into_iter().flat_map(|page| page.entries);
     entries.map(|(_, event)| event).filter(|event| !event.is_empty()).collect()
 }

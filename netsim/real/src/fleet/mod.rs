@@ -132,7 +132,7 @@ impl<'a> Fleet<'a> {
         };
         let cpu_seconds =
             resources::cpu_seconds(pid).map(|all| all - std::mem::replace(&mut self.reported_cpu[hub], all));
-        let log_bytes = resources::log_bytes(&self.files.data_dir(hub))?;
+        let log_bytes = crate::disk::log_bytes(&self.files.data_dir(hub))?;
         Ok(HubUsage { log_bytes, messages: None, cpu_seconds, memory_bytes: resources::memory_bytes(pid) })
     }
 

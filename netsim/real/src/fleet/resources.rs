@@ -1,7 +1,6 @@
-//! The CPU time, memory and disk space that a broker uses.
+//! The CPU time and memory that a broker uses.
 
-use std::path::Path;
-use std::{fs, io};
+use std::fs;
 
 /// The unit of times in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -17,12 +16,4 @@ pub(super) fn cpu_seconds(pid: u32) -> Option<f64> {
 pub(super) fn memory_bytes(pid: u32) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     Some(status.split_once("VmHWM:")?.1.split_whitespace().next()?.parse::<u64>().ok()? << 10)
-}
-
-/// The size of the log in a data directory, without the zeros that are written ahead.
-pub(super) fn log_bytes(data: &Path) -> io::Result<u64> {
-    let size = |file: io::Result<fs::DirEntry>| {
-        Ok(fs::read(file?.path())?.iter().rposition(|&byte| byte != 0).map_or(0, |last| last as u64 + 1))
-    };
-    fs::read_dir(data.join("log"))?.map(size).sum()
 }

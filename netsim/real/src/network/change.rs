@@ -2,10 +2,14 @@
 
 use super::Network;
 use crate::RealError;
-use crate::process::Profile;
+use crate::process::{Retention, Setting};
 use crate::proxy::Slowness;
 use enroute_netsim::{Action, Names, Step};
 use std::time::Duration;
+
+/// The lowest limits that a broker accepts for its log.
+const MIN_LOG_BYTES: u64 = 4 << 20;
+const MIN_LOG_AGE_MS: u64 = 1_000;
 
 /// A link, or one of its directions.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +45,7 @@ pub(crate) enum Change {
     Freeze(usize),
     Thaw(usize),
     /// Takes effect at the broker's next start.
-    Configure(usize, Profile),
+    Configure(usize, Setting),
 }
 
 impl Change {
@@ -77,7 +81,23 @@ impl Change {
                 ref peer_costs,
                 ..
             } if peer_costs.is_empty() => {
-                Some(Change::Configure(names.broker(broker).ok()?, Profile { metered, keep_unwanted_local }))
+                Some(Change::Configure(names.broker(broker).ok()?, Setting::Uplink { metered, keep_unwanted_local }))
+            }
+            Step::SetArchive { ref broker, enabled, .. } => {
+                Some(Change::Configure(names.broker(broker).ok()?, Setting::Archive(enabled)))
+            }
+            Step::SetRetention {
+                ref broker,
+                segments: None,
+                disk_segments: None,
+                backlog_bytes: None,
+                bytes,
+                age_ms,
+                policy,
+                ..
+            } if bytes.is_none_or(|it| it.get() >= MIN_LOG_BYTES) && age_ms.is_none_or(|it| it >= MIN_LOG_AGE_MS) => {
+                let retention = Retention { bytes, age_ms, policy };
+                Some(Change::Configure(names.broker(broker).ok()?, Setting::Retention(retention)))
             }
             _ => None,
         }
@@ -104,7 +124,7 @@ impl Network {
             Change::Restart(broker) => self.start(broker).await?,
             Change::Freeze(broker) => self.freeze(broker, true)?,
             Change::Thaw(broker) => self.freeze(broker, false)?,
-            Change::Configure(broker, profile) => self.brokers[broker].plan.profile = profile,
+            Change::Configure(broker, setting) => self.brokers[broker].plan.profile.set(setting),
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use crate::ports::Ports;
 use crate::process::{Gateway, OwnConfig, Process, ProcessConfig, Profile, multiaddress};
 use crate::proxy::{Proxy, Wire};
 use crate::status::{Goal, StatusView, Streak, Traffic, parent_id, reachable_from};
-use enroute_client::{Multiaddr, NodeStatus};
+use enroute_client::{Client, Multiaddr, NodeStatus};
 use enroute_netsim::Dial;
 use futures::future::join_all;
 use mesh::Gate;
@@ -38,6 +38,8 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 const PARALLEL_STARTS: usize = 16;
 /// The file beside the brokers' directories in which a run lists its steps.
 pub(crate) const TIMELINE: &str = "steps";
+/// The directory beside them that has the key of a closed network.
+pub(crate) const NETWORK_KEY: &str = "enroute-network";
 /// The most reads in flight in one direction of a link. Many small events on a long link need more than a proxy's default.
 const LINK_CHUNKS: usize = 1_024;
 
@@ -128,7 +130,7 @@ impl Network {
             links.push(Link::new(ends, wire, proxies));
         }
         let mut brokers = Vec::new();
-        let mut folders = BTreeSet::from([TIMELINE.to_owned()]);
+        let mut folders = BTreeSet::from([TIMELINE.to_owned(), NETWORK_KEY.to_owned()]);
         for (((name, mut peers), space), queue) in plans.brokers.into_iter().zip(peers).zip(spaces).zip(queues) {
             let mut settings = toml::Table::new();
             if leaves.contains(&brokers.len()) {
@@ -291,6 +293,11 @@ impl Network {
 
     pub(crate) fn all_links(&self) -> &[Link] {
         &self.links
+    }
+
+    /// The session that requests the status of a running broker.
+    pub(crate) fn monitor(&self, broker: usize) -> Option<&Client> {
+        self.brokers[broker].process.as_ref()?.monitor.as_ref()
     }
 
     /// The id and the gateway of a running broker.

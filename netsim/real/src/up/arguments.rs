@@ -226,7 +226,7 @@ mod tests {
             let error = Arguments::try_parse_from(line.split(' ')).err().expect("an error");
             refused_step(&error).map(|refusal| refusal.to_string())
         };
-        let flap = "`do` does not accept the step `flap`, which works only with `run` and `later`";
+        let flap = "`do` does not accept the step `flap`, which works only with `run`, `later` and `real`";
         assert_eq!(refusal("netsim do -n sites flap a b --times 3").as_deref(), Some(flap));
         assert_eq!(refusal("netsim do stauts"), None);
         assert_eq!(refusal("netsim do cut a"), None);

@@ -160,9 +160,29 @@ impl Host<'_> {
                 return Err(refusal.into());
             }
             if streak.note(unmet, &statuses)?.is_some() {
-                return Ok(());
+                return self.create_durables().await;
             }
         }
+    }
+
+    /// Creates the scenario's durable subscriptions, for the user's programs to consume. Those of a kept directory keep
+    /// their events, so a filter that would discard some is an error.
+    async fn create_durables(&self) -> Result<(), Failure> {
+        for ((broker, name), filter) in &self.plan.durables {
+            let Some(monitor) = self.network.monitor(*broker) else { continue };
+            let created = async {
+                let handle = monitor.durable_handle_here(name).await?;
+                match handle.show().await {
+                    Ok(_) => handle.update(Some(filter.clone()), Default::default()).await,
+                    Err(_) => handle.create(filter.clone(), Default::default(), Default::default()).await,
+                }
+            };
+            let at = self.network.name(*broker);
+            created
+                .await
+                .map_err(|error| format!("cannot create the durable subscription {name} at '{at}': {error}"))?;
+        }
+        Ok(())
     }
 
     /// Describes the refusal of a broker for its invitation or by an access rule, which no wait would end. The status

@@ -3,12 +3,15 @@
 use super::arguments::Up;
 use super::{Failure, note};
 use crate::Trial;
+use crate::durable::Place;
 use crate::network::Change;
 use crate::process::broker_variables;
-use crate::unsupported::{ignored_settings, refused_settings};
+use crate::unsupported::{ignored_settings, refused_settings, refused_step};
+use enroute_filter::Filter;
 use enroute_netsim::layout::Layout;
-use enroute_netsim::{Scenario, Step, fleet};
+use enroute_netsim::{Action, Scenario, Script, Step, fleet};
 use serde_json::json;
+use std::collections::BTreeMap;
 
 const SHAPES: [&str; 6] = ["line", "ring", "star", "tree", "clique", "random"];
 
@@ -18,8 +21,10 @@ const MAX_BROKERS: usize = 250;
 pub(super) struct Plan {
     pub(super) scenario: Scenario,
     pub(super) layout: Layout,
-    /// The changes of the `configure` steps.
+    /// The changes of the steps that give a broker its settings.
     pub(super) profiles: Vec<Change>,
+    /// The last filter of each durable subscription.
+    pub(super) durables: BTreeMap<Place, Filter>,
 }
 
 impl Plan {
@@ -40,14 +45,21 @@ impl Plan {
         if let Some((&leaf, _)) = layout.settings.uplinks.iter().find(|(_, above)| above.is_empty()) {
             return Err(format!("the leaf '{}' has no uplinks", brokers[leaf]).into());
         }
-        let (mut profiles, mut skipped) = (Vec::new(), trial.acts.len() - scenario.steps.len());
+        let mut profiles = Vec::new();
+        let mut subscriptions = Vec::new();
+        let mut skipped = trial.acts.len() - scenario.steps.len();
         for (number, step) in scenario.steps.iter().enumerate() {
             match step {
-                Step::Configure { broker, .. } => {
+                Step::Configure { broker, .. }
+                | Step::SetArchive { broker, .. }
+                | Step::SetRetention { broker, .. } => {
                     layout.names.broker(broker)?;
-                    let refused = "real brokers support `configure` only with metered and keep_unwanted_local";
-                    profiles.push(Change::of_step(step, &layout.names).ok_or(refused)?);
+                    if let Some(what) = refused_step(step, &layout.names) {
+                        return Err(format!("real brokers do not support {what}").into());
+                    }
+                    profiles.extend(Change::of_step(step, &layout.names));
                 }
+                Step::SubscribeDurably { .. } => subscriptions.push(step.clone()),
                 Step::ChooseLinks { .. } if number > 0 => {
                     return Err("`choose-links` must be the first step".into());
                 }
@@ -62,10 +74,31 @@ impl Plan {
             note(&format!("warning: the brokers do not inherit {}; use a file with --config", name.display()));
         }
         if skipped > 0 || !scenario.clients.is_empty() {
-            note("`up` starts only the network, without the scenario's clients and steps; --config sets up brokers");
+            note("`up` starts only the network, without the scenario's clients and workload; --config sets up brokers");
         }
-        Ok(Plan { scenario, layout, profiles })
+        let durables = durables(&scenario, subscriptions, seed)?;
+        Ok(Plan { scenario, layout, profiles, durables })
     }
+}
+
+/// The subscriptions that some `subscribe-durably` steps create at the brokers of their clients.
+fn durables(scenario: &Scenario, steps: Vec<Step>, seed: u64) -> Result<BTreeMap<Place, Filter>, Failure> {
+    let mut durables = BTreeMap::new();
+    if steps.is_empty() {
+        return Ok(durables);
+    }
+    // The other steps may name files that only a run needs.
+    let mut script = Script::new(&Scenario { steps: Vec::new(), ..scenario.clone() }, seed)?;
+    let home = |action| if let Action::Come { broker, .. } = action { Some(broker) } else { None };
+    let homes = Vec::from_iter(script.begin().filter_map(home));
+    for (number, step) in steps.into_iter().enumerate() {
+        for action in script.expand(number, step)? {
+            if let Action::SubscribeDurably { client, name, filter, .. } = action {
+                durables.insert((homes[client], name), filter);
+            }
+        }
+    }
+    Ok(durables)
 }
 
 fn trial(Up { scenario: path, brokers, leaves, .. }: &Up) -> Result<Trial, Failure> {

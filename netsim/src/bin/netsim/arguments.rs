@@ -2,6 +2,7 @@
 
 use clap::{Parser, Subcommand};
 use enroute_netsim::ScheduleKind;
+use enroute_netsim::import::FleetOptions;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -40,14 +41,15 @@ pub(crate) enum Command {
         #[arg(long, value_name = "FOLDER")]
         csv: Option<PathBuf>,
     },
-    /// Convert a topology file to a runnable scenario on standard output.
+    /// Convert the directory of a fleet, or a topology file, to a runnable scenario on standard output.
     ///
-    /// Reads the output of `enroute status --json`, spreadsheets of links as CSV, GraphML (Topology Zoo, NetworkX,
-    /// yEd), SNDlib, Rocketfuel and NetworkX JSON.
+    /// Reads the files of `enroute fleet init` and `enroute fleet add`, the output of `enroute status --json`,
+    /// spreadsheets of links as CSV, GraphML (Topology Zoo, NetworkX, yEd), SNDlib, Rocketfuel and NetworkX JSON.
     Import {
-        /// The topology file, or - for standard input.
+        /// The directory of the fleet, the topology file, or - for standard input.
         file: PathBuf,
-        /// The delay of links that have none in the file. Default: the median of the other links.
+        /// The one-way delay of a fleet's uplinks, or of links that have none in the file. Default: 50 ms for a fleet,
+        /// or else the median of the other links.
         #[arg(long, value_name = "MICROSECONDS")]
         delay_us: Option<u64>,
         /// A CSV file with each broker's name, latitude and longitude, used to estimate delays.
@@ -56,6 +58,8 @@ pub(crate) enum Command {
         /// The unit of capacities that have none, such as Gbit/s.
         #[arg(long)]
         unit: Option<String>,
+        #[command(flatten)]
+        fleet: FleetOptions,
     },
     /// Fail each link in turn, and rank the failures by the deliveries that are missing or late.
     ///

@@ -53,8 +53,8 @@ fn main() -> ExitCode {
             }
             Err(error) => Err(Failure::Scenario { path: file, error }),
         },
-        Command::Import { file, delay_us, places, unit } => {
-            import(&file, &Import { delay_us, places, unit }).map(|()| true)
+        Command::Import { file, delay_us, places, unit, fleet } => {
+            import(&file, &Import { delay_us, places, unit, fleet }).map(|()| true)
         }
         Command::FailEach { file, brokers, seed, json, html } => {
             fail_each(&file, seed, brokers, html).map(|it| print(&it, json, it.is_good()))

@@ -1,14 +1,12 @@
 //! A broker's log, without faults or retention.
 
 use super::clock::WallClock;
+use crate::world::storage::{ENTRY_HEADER_BYTES, WRITE_HEADER_BYTES};
 use bytes::Bytes;
 use enroute_broker::{After, Fetched, LogEntry, ReadFilter, Recovered, SummaryBuilder};
 use enroute_types::{Position, Time};
 use std::time::Duration;
 
-/// The real log's headers for each write and each entry.
-const WRITE_HEADER_BYTES: u64 = 68;
-const ENTRY_HEADER_BYTES: u64 = 20;
 /// The number of entries that one summary covers.
 const BLOCK_ENTRIES: usize = 256;
 

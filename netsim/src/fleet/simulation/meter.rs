@@ -3,16 +3,13 @@
 use super::Frame;
 use crate::fleet::Plan;
 use crate::fleet::plan::KEEP_ALIVE;
-use crate::wire::{HANDSHAKE, Line, Sent, Sink, Terms, Volume, Wire};
+use crate::wire::{HANDSHAKE, INVITATION, Line, Sent, Sink, Terms, Volume, Wire};
 use crate::{Compression, seeded};
 use enroute_broker::TrafficKind;
 use enroute_link::keep_alive::KeepAlive;
 use enroute_types::Time;
 use enroute_wire::message_size;
 use std::time::Duration;
-
-/// The invitations in both hellos and the exchange of revocations, fitted to real runs.
-const INVITATION_BYTES: u64 = 2_800;
 
 #[derive(Default)]
 pub(super) struct Meter {
@@ -23,7 +20,7 @@ pub(super) struct Meter {
 
 impl Meter {
     pub(super) fn connect(&mut self, plan: &Plan, now: Time) {
-        let invitations = if plan.is_closed() { INVITATION_BYTES } else { 0 };
+        let invitations = if plan.is_closed() { 2 * INVITATION.bytes } else { 0 };
         self.volume += Volume::new(2 * HANDSHAKE.bytes + invitations, 2 * HANDSHAKE.packets);
         let keep_alive = KeepAlive::new(KEEP_ALIVE, KEEP_ALIVE, false);
         let terms = Terms { compression: Compression::On, has_own_contexts: true, keep_alive, dialler: 0 };

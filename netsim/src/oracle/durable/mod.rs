@@ -18,7 +18,9 @@ use crate::oracle::history::History;
 use crate::oracle::loss::{Excuse, Log};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::oracle::shared::SharedDeliveries;
+use crate::oracle::sources::{self, Sources};
 use crate::oracle::unjudged::Awaited;
+use crate::{Bounds, is_permitted};
 use enroute_filter::{Event, Filter};
 use enroute_types::{EventId, Gap, Position, Time};
 use std::cmp::Ordering;
@@ -89,7 +91,7 @@ struct Subscription {
 #[derive(Clone, Debug, Default)]
 struct Cutoff {
     moment: u64,
-    sources: BTreeSet<usize>,
+    sources: Sources,
 }
 
 /// The deliveries to one consumer.
@@ -203,12 +205,10 @@ impl DurableOracle {
     /// new subscriptions.
     pub(crate) fn crash(&mut self, host: usize, is_leaf: bool) {
         self.settled.remove(&host);
-        for settled in self.settled.values_mut() {
-            settled.sources.remove(&host);
-        }
+        sources::remove(self.settled.values_mut().map(|settled| &mut settled.sources), host);
         for ((home, _), subscription) in &mut self.subscriptions {
             // A restarted broker underestimates the age of its earlier events.
-            subscription.before.sources.remove(&host);
+            sources::remove(std::iter::once(&mut subscription.before.sources), host);
             if *home == host && (is_leaf || !subscription.is_placed) {
                 // A restarted leaf recognises only the earlier events that matched its subscriptions.
                 subscription.before = Cutoff::default();
@@ -490,21 +490,22 @@ impl DurableOracle {
     /// Judges the subscriptions of a converged network. `joins` says whether there is a path between two brokers.
     pub(crate) fn judge(
         &mut self,
-        reliable: &ReliableOracle,
+        (reliable, bounds): (&ReliableOracle, &Bounds),
         joins: impl Fn(usize, usize) -> bool,
         logs: &[Log<'_>],
         now: Time,
         min_cutoff_age: Duration,
         history: &mut History,
     ) {
-        self.judge_volatile(reliable, &joins, logs, history);
+        self.judge_volatile(reliable, bounds, &joins, logs, history);
         let (at, moment) = self.recent;
         if now.since(at) > min_cutoff_age {
             (self.recent, self.long_ago) = ((now, history.moment()), moment);
         }
-        let sources = reliable.durable_sources();
-        for host in (0..logs.len()).filter(|_| !sources.is_empty()) {
-            let sources = sources.iter().copied().filter(|&source| joins(source, host)).collect();
+        let all = Vec::from_iter(reliable.durable_sources());
+        for (host, sources) in
+            sources::reachable(logs.len(), &all, &joins).into_iter().enumerate().filter(|_| !all.is_empty())
+        {
             self.settled.insert(host, Cutoff { moment: self.long_ago, sources });
         }
         for ((host, name), subscription) in &mut self.subscriptions {
@@ -513,6 +514,7 @@ impl DurableOracle {
             }
             let client = subscription.client;
             let must = reliable.acknowledged().filter(|(_, it)| subscription.is_owed(it) && joins(it.host, *host));
+            let must = must.filter(|(_, it)| is_permitted(bounds, [it.host, *host], &it.event));
             let must: BTreeMap<usize, &ReliableEvent> = must.collect();
             for (&number, promised) in &must {
                 if subscription.has_done(number) {

@@ -9,12 +9,14 @@ use crate::oracle::history::History;
 use crate::oracle::loss::{Excuse, Log};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::oracle::undetectable::Undetectable;
+use crate::{Bounds, is_permitted};
 
 impl DurableOracle {
     /// Applies the rule to a converged network. `joins` says whether there is a path between two brokers.
     pub(super) fn judge_volatile(
         &mut self,
         reliable: &ReliableOracle,
+        bounds: &Bounds,
         joins: impl Fn(usize, usize) -> bool,
         logs: &[Log<'_>],
         history: &mut History,
@@ -25,7 +27,7 @@ impl DurableOracle {
                 if !is_open || !subscription.is_owed_volatile(event) || !joins(event.host, *home) {
                     continue;
                 }
-                if !subscription.judged.insert(number) {
+                if !is_permitted(bounds, [event.host, *home], &event.event) || !subscription.judged.insert(number) {
                     continue;
                 }
                 match subscription.volatile_excuse(event, *home, &Owner::Subscription(name.clone()), logs) {

@@ -35,6 +35,10 @@ pub fn page(report: &Report) -> String {
     list(&mut page, "overloaded", &report.overloaded);
     usage::network(&mut page, report);
     usage::links(&mut page, report);
+    for logs in report.log_tables() {
+        heading(&mut page, "Logs", &format!("The {}.", logs.heading));
+        table(&mut page, "usage", &logs.head, &logs.rows);
+    }
     busiest(&mut page, report);
     heading(
         &mut page,

@@ -129,6 +129,8 @@ impl PendingRequest {
 #[derive(Default)]
 pub(crate) struct Clients {
     all: Vec<Client>,
+    /// The clients of each broker.
+    by_host: BTreeMap<usize, Vec<usize>>,
     /// The client of each open connection.
     sessions: BTreeMap<ClientId, usize>,
     last_session: u64,
@@ -159,6 +161,15 @@ impl Clients {
     /// The client of an open connection.
     pub(crate) fn of(&self, session: ClientId) -> Option<usize> {
         self.sessions.get(&session).copied()
+    }
+
+    /// The clients of a broker.
+    pub(crate) fn at(&self, host: usize) -> Vec<usize> {
+        self.by_host.get(&host).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn are_all_connected(&self) -> bool {
+        self.sessions.len() == self.all.len()
     }
 
     /// Allocates the id of a connection.
@@ -192,6 +203,7 @@ impl World {
     pub fn add_client(&mut self, name: &str, host: usize) -> usize {
         let client = self.clients.len();
         self.clients.all.push(Client { name: name.into(), host, ..Client::default() });
+        self.clients.by_host.entry(host).or_default().push(client);
         self.oracle.history.add_client();
         self.on_connect(client, self.hosts[host].generation);
         client
@@ -259,11 +271,9 @@ impl World {
 
     /// Disconnects the clients of a crashed broker.
     pub(crate) fn disconnect_clients(&mut self, host: usize) {
-        for client in 0..self.clients.len() {
-            if self.clients[client].host == host {
-                self.end_session(client);
-                self.clients[client].producer.abandon();
-            }
+        for client in self.clients.at(host) {
+            self.end_session(client);
+            self.clients[client].producer.abandon();
         }
         // Their pending requests will never be answered.
         self.clients.open.retain(|_, answer| answer.replier_after_disconnect() != Some(host));
@@ -272,8 +282,7 @@ impl World {
     /// Ends the connections of the clients of a broker that is leaving, and returns them. The clients connect again
     /// when it starts.
     pub(crate) fn dismiss_clients(&mut self, host: usize) -> Vec<ClientId> {
-        let local = Vec::from_iter((0..self.clients.len()).filter(|client| self.clients[*client].host == host));
-        local.into_iter().filter_map(|client| self.end_session(client)).collect()
+        self.clients.at(host).into_iter().filter_map(|client| self.end_session(client)).collect()
     }
 
     fn end_session(&mut self, client: usize) -> Option<ClientId> {
@@ -414,13 +423,18 @@ impl World {
             Purpose::Event(Mode::Durable) | Purpose::Numbered(_) => {
                 self.oracle.publish_reliably(client, host, true, self.now, event)
             }
-            _ => self.oracle.publish(client, host, self.now, calm, self.core_ancestors(), event),
+            _ => {
+                let (number, event) = self.oracle.publish(client, host, self.now, calm, self.core_ancestors(), event);
+                self.oracle.record_flooding(number, self.net.graph_with_leaves().flooding(host));
+                (number, event)
+            }
         };
-        self.note_disconnected_subscribers(number, host, &event);
+        if !self.clients.are_all_connected() {
+            self.note_disconnected_subscribers(number, host, &event);
+        }
         if matches!(purpose, Purpose::Request(_)) {
             self.oracle.requests.ask(number, session);
         }
-        self.oracle.record_flooding(number, self.net.graph_with_leaves().flooding(host));
         self.clients[client].publishes_anything |= self.clients[client].advertisements.is_empty();
         let advertised = &self.clients[client].advertisements;
         let allowed = advertised.is_empty() || advertised.values().any(|filter| filter.matches(&event));

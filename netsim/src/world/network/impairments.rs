@@ -103,7 +103,7 @@ impl World {
         }
         self.oracle.disturb();
         self.note_cuts();
-        self.break_connections(|_, connection| connection.edge == link, Some(noticed));
+        self.break_link(link, Some(noticed));
         self.scheduler.planned_until = self.scheduler.planned_until.max(until);
         self.schedule(until, SimEvent::SilenceEnds { edge: link });
     }

@@ -18,6 +18,10 @@ const SLOW_REDIAL_DELAY: Duration = Duration::from_secs(10);
 /// An uplink that lasts this long resets the count of failed dials.
 const STABLE_UPLINK_TIME: Duration = Duration::from_secs(1);
 
+/// In a network with at most this many leaves, every start or repair makes all offline leaves dial, which adds races.
+/// In a larger one, that would take quadratic time, so only the leaves dial that may profit.
+const MAX_LEAVES_WOKEN_TOGETHER: usize = 100;
+
 /// Randomly placed leaf brokers below the core.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -46,7 +50,8 @@ impl Leaves {
     pub fn uplinks(&self, core: usize, random: &mut Random) -> Vec<Vec<usize>> {
         let level = |leaf: usize| 1 + leaf * self.depth.max(1) / self.count.max(1);
         let uplinks = |leaf: usize| {
-            let above = (0..core + self.count).filter(|&place| match place.checked_sub(core) {
+            let candidates = if self.anywhere || level(leaf) > 1 { core + self.count } else { core };
+            let above = (0..candidates).filter(|&place| match place.checked_sub(core) {
                 Some(other) if self.anywhere => other != leaf,
                 Some(other) => level(other) + 1 == level(leaf),
                 None => self.anywhere || level(leaf) == 1,
@@ -132,10 +137,14 @@ impl World {
         self.dial_uplink_later(host);
     }
 
-    /// Makes offline leaves retry promptly after a repair or a start.
-    pub(crate) fn wake_leaves(&mut self) {
-        for host in self.net.leaves.clone() {
-            self.wake_leaf(host);
+    /// Makes offline leaves retry promptly after the start of a broker, or the repair of a link that it dials.
+    pub(crate) fn wake_leaves(&mut self, host: usize) {
+        let leaves = match self.net.leaves.len() > MAX_LEAVES_WOKEN_TOGETHER {
+            true => self.net.possible_leaves_below(host),
+            false => self.net.leaves.clone(),
+        };
+        for leaf in leaves {
+            self.wake_leaf(leaf);
         }
     }
 

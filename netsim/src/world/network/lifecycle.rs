@@ -46,7 +46,7 @@ impl World {
         self.restart_timer(host);
         self.dial_at_start(host);
         self.start_choosing(host);
-        self.wake_leaves();
+        self.wake_leaves(host);
         self.connect_clients_soon(host);
         self.resume_gateway(host);
         self.resume_set(host);
@@ -136,7 +136,7 @@ impl World {
 
     fn dial_at_start(&mut self, host: usize) {
         self.hosts[host].untried.clear();
-        for edge in 0..self.net.edges.len() {
+        for edge in self.net.edges_at[host].clone() {
             for side in 0..2 {
                 let (own, other) = (self.net.edges[edge].hosts[side], self.net.edges[edge].hosts[1 - side]);
                 if !self.net.edges[edge].dials[side] {
@@ -177,8 +177,7 @@ impl World {
         }
         // A broker with a link does not dial. If it learns of the other end's dial only after its own, both connections
         // open.
-        let mut of_edge = self.net.connections.values().filter(|connection| connection.edge == edge);
-        if of_edge.any(|connection| match connection.ends[side].state {
+        if self.net.connections_over(edge).any(|(_, connection)| match connection.ends[side].state {
             EndState::Up => true,
             EndState::Opening => connection.dialler == side,
             EndState::Closed | EndState::Gone => false,
@@ -240,12 +239,11 @@ impl World {
         }
         let wire = self.new_wire(edge, side, comes);
         let number = self.net.next_connection;
-        self.net.next_connection += 1;
         for (side, end) in ends.iter().enumerate() {
             self.schedule(end.up_at, SimEvent::Up { connection: number, side });
         }
         let told = self.net.edges[edge].hosts.map(|host| self.hosts[host].incarnation);
-        self.net.connections.insert(number, Connection { edge, dialler: side, dial, told, broken: None, ends, wire });
+        self.net.add_connection(Connection { edge, dialler: side, dial, told, broken: None, ends, wire });
     }
 
     pub(crate) fn on_up(&mut self, number: u64, side: usize) {
@@ -256,6 +254,7 @@ impl World {
         }
         connection.ends[side].state = EndState::Up;
         let edge = connection.edge;
+        self.net.note_change(edge);
         let hosts = self.net.edges[edge].hosts;
         let machine = &self.hosts[hosts[side]];
         if hosts[0] != hosts[1] && !machine.first_links.contains_key(&machine.incarnation) {
@@ -314,6 +313,7 @@ impl World {
         if again {
             self.redial(edge, side);
         }
+        self.net.note_change(edge);
         self.net.record_reachability(self.now);
     }
 
@@ -330,8 +330,9 @@ impl World {
             connection.ends[side].state = EndState::Gone;
         }
         if connection.is_over() {
-            self.net.connections.remove(&number);
+            self.net.remove_connection(number);
         }
+        self.net.note_change(edge);
         let host = self.net.edges[edge].hosts[side];
         if state == EndState::Up {
             self.feed(host, Input::LinkDown { link: Connection::link(number, side), unsent: Vec::new() });
@@ -373,7 +374,7 @@ impl World {
             self.metrics.note_outage(Part::Link(link), self.now);
             self.net.edges[link].cut = true;
             self.note_cuts();
-            self.break_connections(|_, connection| connection.edge == link, None);
+            self.break_link(link, None);
         }
     }
 
@@ -402,16 +403,14 @@ impl World {
 
     /// Lets all links of a broker that has become reachable be dialled again.
     pub(crate) fn redial_links_of(&mut self, host: usize) {
-        for link in 0..self.net.edges.len() {
-            if self.net.edges[link].hosts.contains(&host) {
-                self.redial_link(link);
-            }
+        for link in self.net.edges_at[host].clone() {
+            self.redial_link(link);
         }
     }
 
     fn redial_link(&mut self, link: usize) {
         self.net.healed_at = self.now;
-        self.wake_leaves();
+        self.wake_leaves(self.net.edges[link].hosts[0]);
         for side in 0..2 {
             if self.hosts[self.net.edges[link].hosts[side]].core.is_some() {
                 self.redial(link, side);
@@ -484,8 +483,12 @@ impl World {
     }
 
     fn break_ends(&mut self, ends: &[(u64, usize)]) {
-        let numbers: BTreeSet<u64> = ends.iter().map(|&(number, _)| number).collect();
-        self.break_connections(|number, _| numbers.contains(&number), None);
+        self.break_connections(ends.iter().map(|&(number, _)| number).collect(), None);
+    }
+
+    /// Breaks the connections over a link. Their ends notice that at the given times, or at drawn ones.
+    pub(super) fn break_link(&mut self, link: usize, noticed: Option<[Time; 2]>) {
+        self.break_connections(self.net.connections_over(link).map(|(number, _)| number).collect(), noticed);
     }
 
     /// Discards the end of a crashed broker, with its messages in flight.
@@ -511,12 +514,9 @@ impl World {
         }
     }
 
-    /// Breaks the intact connections that `which` selects. Their ends notice that at the given times, or at drawn ones.
-    pub(super) fn break_connections(&mut self, which: impl Fn(u64, &Connection) -> bool, noticed: Option<[Time; 2]>) {
-        let whole = |(&number, connection): (&u64, &Connection)| {
-            (connection.broken.is_none() && which(number, connection)).then_some(number)
-        };
-        let numbers: Vec<u64> = self.net.connections.iter().filter_map(whole).collect();
+    /// Breaks those of some connections that are intact.
+    fn break_connections(&mut self, mut numbers: BTreeSet<u64>, noticed: Option<[Time; 2]>) {
+        numbers.retain(|number| self.net.connections.get(number).is_some_and(|it| it.broken.is_none()));
         self.invalidate_links();
         for number in numbers {
             self.oracle.absences.note_fault();
@@ -526,6 +526,8 @@ impl World {
             }
             if let Some(connection) = self.net.connections.get_mut(&number) {
                 connection.broken = Some(self.now);
+                let edge = connection.edge;
+                self.net.note_change(edge);
             }
             self.drive_wire(number, |wire, now, sink| wire.set_line(None, now, sink));
         }
@@ -549,7 +551,7 @@ impl World {
         };
         unsent.extend(connection.wire.iter_mut().flat_map(|it| it.wire.take_unsent(side)));
         if connection.is_over() {
-            self.net.connections.remove(&number);
+            self.net.remove_connection(number);
         }
         let kept = if state == EndState::Up { unsent.split_off(taken) } else { Vec::new() };
         lost.append(&mut unsent);

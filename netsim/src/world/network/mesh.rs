@@ -224,7 +224,7 @@ impl World {
         edge.costs = [cost_of(round_trip(&edge)); 2];
         let group = |groups: &[Vec<usize>], host| groups.iter().position(|group| group.contains(&host));
         edge.cut = mesh.partitions.iter().any(|groups| group(groups, hosts[0]) != group(groups, hosts[1]));
-        self.net.edges.push(edge);
+        self.net.add_edge(edge);
         self.metrics.add_link();
         Some(number)
     }

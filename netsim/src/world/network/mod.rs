@@ -5,6 +5,7 @@ pub(crate) mod leaf;
 mod lifecycle;
 pub(crate) mod link;
 pub(crate) mod mesh;
+mod reachability;
 mod roles;
 mod round_trip;
 mod signatures;
@@ -15,7 +16,8 @@ use crate::oracle::paths::{Graph, Paths};
 use crate::{Dial, Random, Settings};
 use enroute_broker::{LONG_WAY, Overflow};
 use enroute_types::{EventFrame, Role, Time};
-use link::{Connection, Edge, End, EndState};
+use link::{Connection, Edge, EndState};
+use reachability::Reachability;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -26,12 +28,16 @@ pub(crate) struct Network {
     pub(crate) leaves: BTreeSet<usize>,
     /// The brokers with a restricted invitation, which routes avoid.
     restricted: BTreeSet<usize>,
+    /// Those of them that are core brokers at the start.
+    pub(crate) restricted_hubs: Vec<usize>,
     pub(crate) edges: Vec<Edge>,
     pub(crate) connections: BTreeMap<u64, Connection>,
+    /// The links and the connections of each broker, so that no change of one leaf has to search those of all.
+    edges_at: Vec<Vec<usize>>,
+    connections_at: Vec<BTreeSet<u64>>,
     pub(crate) next_connection: u64,
     pub(crate) paths: Paths,
-    /// The last time at which each leaf was seen below each core broker.
-    last_below: BTreeMap<[usize; 2], Time>,
+    reachability: Reachability,
     /// The upper end of the default range of delays, in microseconds.
     max_default_delay: u64,
     /// The largest delay of any link beyond the default range, in microseconds.
@@ -52,16 +58,59 @@ impl Network {
     pub(super) fn new(settings: &Settings, random: &mut Random) -> Network {
         let edges = edges(settings, random);
         let max_default_delay = settings.link.delay_us[0].max(settings.link.delay_us[1]);
-        Network {
+        let mut network = Network {
             brokers: settings.brokers.len(),
             leaves: settings.uplinks.keys().copied().collect(),
             restricted: settings.bounds.keys().copied().collect(),
             slowest: edges.iter().map(|edge| edge.delay).max().unwrap_or(0).saturating_sub(max_default_delay),
             max_default_delay,
-            edges,
+            restricted_hubs: settings.bounds.keys().copied().filter(|it| !settings.uplinks.contains_key(it)).collect(),
+            edges_at: vec![Vec::new(); settings.brokers.len()],
+            connections_at: vec![BTreeSet::new(); settings.brokers.len()],
             transport: transport::Transport { compression: settings.link.compression, keep_alive_ms: None },
             ..Network::default()
+        };
+        for edge in edges {
+            network.add_edge(edge);
         }
+        network
+    }
+
+    fn add_edge(&mut self, edge: Edge) {
+        for host in BTreeSet::from(edge.hosts) {
+            self.edges_at[host].push(self.edges.len());
+        }
+        self.edges.push(edge);
+    }
+
+    /// Adds a connection with the next number.
+    pub(crate) fn add_connection(&mut self, connection: Connection) {
+        let number = self.next_connection;
+        self.next_connection += 1;
+        for host in self.edges[connection.edge].hosts {
+            self.connections_at[host].insert(number);
+        }
+        self.note_change(connection.edge);
+        self.connections.insert(number, connection);
+    }
+
+    pub(crate) fn remove_connection(&mut self, number: u64) {
+        let Some(connection) = self.connections.remove(&number) else { return };
+        for host in self.edges[connection.edge].hosts {
+            self.connections_at[host].remove(&number);
+        }
+    }
+
+    /// The connections of a broker, with their numbers.
+    fn connections_of(&self, host: usize) -> impl Iterator<Item = (u64, &Connection)> {
+        self.connections_at[host].iter().map(|number| (*number, &self.connections[number]))
+    }
+
+    /// The connections over a link, with their numbers.
+    pub(crate) fn connections_over(&self, edge: usize) -> impl Iterator<Item = (u64, &Connection)> {
+        let [first, second] = self.edges[edge].hosts;
+        let host = std::cmp::min_by_key(first, second, |host| self.connections_at[*host].len());
+        self.connections_of(host).filter(move |(_, connection)| connection.edge == edge)
     }
 
     pub(crate) fn is_leaf(&self, host: usize) -> bool {
@@ -94,13 +143,14 @@ impl Network {
 
     /// The connection numbers and sides at which a broker is an end.
     pub(crate) fn ends_of(&self, host: usize) -> Vec<(u64, usize)> {
-        let ends = self.connections.iter().flat_map(|(&number, it)| [0, 1].map(|side| (number, side, it.edge)));
+        let ends = self.connections_of(host).flat_map(|(number, it)| [0, 1].map(|side| (number, side, it.edge)));
         ends.filter(|&(_, side, edge)| self.edges[edge].hosts[side] == host).map(|it| (it.0, it.1)).collect()
     }
 
     /// A leaf's connections to its uplinks.
     fn uplinks_of(&self, host: usize) -> impl Iterator<Item = &Connection> {
-        self.connections.values().filter(move |it| self.edges[it.edge].uplink && self.edges[it.edge].hosts[0] == host)
+        let all = self.connections_of(host).map(|(_, connection)| connection);
+        all.filter(move |it| self.edges[it.edge].uplink && self.edges[it.edge].hosts[0] == host)
     }
 
     /// A broker followed by its ancestors.
@@ -117,7 +167,25 @@ impl Network {
 
     /// A leaf and all its descendants.
     pub(crate) fn leaves_below(&self, leaf: usize) -> Vec<usize> {
-        self.leaves.iter().copied().filter(|&other| self.chain(other).contains(&leaf)).collect()
+        let mut found = BTreeSet::from([leaf]);
+        let mut next = vec![leaf];
+        while let Some(parent) = next.pop() {
+            let diallers = self.connections_of(parent).map(|(_, connection)| self.edges[connection.edge].hosts[0]);
+            next.extend(diallers.filter(|child| self.parent(*child) == Some(parent) && found.insert(*child)));
+        }
+        found.into_iter().filter(|host| self.is_leaf(*host)).collect()
+    }
+
+    /// The leaves among a broker and all those whose uplinks can lead to it.
+    fn possible_leaves_below(&self, host: usize) -> BTreeSet<usize> {
+        let mut found = BTreeSet::from([host]);
+        let mut next = vec![host];
+        while let Some(parent) = next.pop() {
+            let uplinks = self.edges_at[parent].iter().map(|edge| &self.edges[*edge]).filter(|edge| edge.uplink);
+            next.extend(uplinks.map(|edge| edge.hosts[0]).filter(|leaf| found.insert(*leaf)));
+        }
+        found.retain(|host| self.is_leaf(*host));
+        found
     }
 
     /// Whether a broker is in the core or has a core ancestor.
@@ -149,35 +217,6 @@ impl Network {
     /// states.
     pub(crate) fn propagation_time(&self) -> Duration {
         Duration::from_micros(1_000_000 + 20 * (self.max_default_delay + self.slowest))
-    }
-
-    /// Records which brokers the oracle expects to reach each other. A reliable link stays so when a second connection
-    /// replaces the first.
-    pub(crate) fn record_reachability(&mut self, now: Time) {
-        let propagation_time = self.propagation_time();
-        let held = |end: &End| matches!(end.state, EndState::Up | EndState::Closed) && !end.has_dismissed_leaf;
-        let mut is_trusted = vec![false; self.edges.len()];
-        for connection in self.connections.values() {
-            let since = connection.ends[0].up_at.max(connection.ends[1].up_at).max(self.stalled_until);
-            let whole = connection.broken.is_none() && connection.ends.iter().all(held);
-            let old = now.since(since) >= propagation_time || self.edges[connection.edge].is_trusted;
-            is_trusted[connection.edge] |= whole && old;
-        }
-        for (edge, is_trusted) in self.edges.iter_mut().zip(is_trusted) {
-            edge.is_trusted = is_trusted;
-        }
-        let links = self.edges.iter().filter(|edge| edge.is_trusted).map(|edge| edge.hosts);
-        self.paths.record(now, self.brokers, links);
-        for &leaf in &self.leaves {
-            let hub = self.chain(leaf).pop().filter(|it| !self.is_leaf(*it));
-            self.last_below.extend(hub.map(|hub| ([leaf, hub], now)));
-        }
-    }
-
-    /// Whether a leaf is below a core broker, and has been below no other since a time.
-    pub(crate) fn is_only_below(&self, leaf: usize, hub: usize, since: Time) -> bool {
-        let mut hubs = self.last_below.range([leaf, 0]..=[leaf, usize::MAX]);
-        self.chain(leaf).last() == Some(&hub) && !self.is_leaf(hub) && hubs.all(|(it, at)| it[1] == hub || *at < since)
     }
 
     /// Whether the event queue at one side of a connection lacks room for a frame of `bytes`. An empty one has room.

@@ -1,7 +1,7 @@
 //! Gives the connections of a world their [wires](crate::wire), if the scenario has `links.compression`.
 
 use super::link::{Connection, Edge};
-use crate::wire::{Channel, HANDSHAKE, Line, Sent, Sink, Terms, Wire};
+use crate::wire::{Channel, HANDSHAKE, INVITATION, Line, Sent, Sink, Terms, Wire};
 use crate::world::SimEvent;
 use crate::{Compression, World, seeded};
 use enroute_broker::TrafficKind;
@@ -85,9 +85,13 @@ impl World {
         };
         let keep_alive = self.keep_alive_at(edge, 1);
         let terms = Terms { compression, has_own_contexts: edge < MAX_LINKS_WITH_CONTEXTS, keep_alive, dialler };
-        let time = HANDSHAKE.at(self.line(edge).bandwidth).time;
+        let mut handshake = HANDSHAKE;
+        if self.settings.closed {
+            handshake += INVITATION;
+        }
+        let time = handshake.at(self.line(edge).bandwidth).time;
         for side in 0..2 {
-            self.metrics.count_traffic(edge, side, self.now, HANDSHAKE, TrafficKind::Setup);
+            self.metrics.count_traffic(edge, side, self.now, handshake, TrafficKind::Setup);
             self.metrics.change_usage(|usage| usage.count_handshake_time(edge, side, self.now, time));
         }
         let random = seeded(self.settings.seed, &format!("wire {}", self.net.next_connection));
@@ -135,8 +139,8 @@ impl World {
     /// Passes a change of a link's impairments to its wires.
     pub(super) fn update_wires(&mut self, edge: usize) {
         let line = self.line(edge);
-        let of_edge = self.net.connections.iter().filter(|(_, it)| it.edge == edge && it.wire.is_some());
-        for number in Vec::from_iter(of_edge.map(|(number, _)| *number)) {
+        let of_edge = self.net.connections_over(edge).filter(|(_, it)| it.wire.is_some());
+        for number in Vec::from_iter(of_edge.map(|(number, _)| number)) {
             self.drive_wire(number, |wire, now, sink| wire.set_line(Some(line), now, sink));
         }
     }

@@ -27,6 +27,10 @@ const BATCH_TIME_US: [u64; 2] = [100, 6_000];
 /// The number of entries that one summary covers. Small blocks let a filter skip many of them.
 const BLOCK_ENTRIES: usize = 4;
 
+/// The real log's headers for each write and each entry.
+pub(crate) const WRITE_HEADER_BYTES: u64 = 68;
+pub(crate) const ENTRY_HEADER_BYTES: u64 = 20;
+
 /// A broker must report a write that has taken this long.
 const STALL_TIME: Duration = Duration::from_secs(30);
 
@@ -71,6 +75,8 @@ pub(crate) fn is_clock_set(wall_us: i64) -> bool {
 pub(crate) struct Disk {
     random: Random,
     pub(crate) log: Segments,
+    /// The bytes that a real log would have taken for all its writes so far, without checkpoints.
+    pub(crate) stored_bytes: u64,
     pub(crate) losses: Losses,
     pub(crate) retention: Retention,
     pub(crate) audit: Audit,
@@ -103,6 +109,7 @@ impl Disk {
         Disk {
             random: seeded(seed, &format!("disk {host}")),
             log: Segments::default(),
+            stored_bytes: 0,
             losses: Losses::default(),
             retention: Retention::of_size(max_segments),
             audit: Audit::default(),
@@ -229,6 +236,7 @@ impl Disk {
                     // The real log stores times in milliseconds.
                     let ran = Duration::from_millis(self.ran(since).as_millis() as u64);
                     self.written.insert(at, Written { moment, wall_us: self.wall_us(since), committed: now });
+                    self.stored_bytes += ENTRY_HEADER_BYTES + entry.len() as u64;
                     self.log.append(LogEntry { at, ran, bytes: entry });
                     has_appended = true;
                 }
@@ -238,6 +246,7 @@ impl Disk {
             }
         }
         if has_appended {
+            self.stored_bytes += WRITE_HEADER_BYTES;
             inputs.push(Input::Stored { upto: self.log.stored(), is_full: self.is_segment_full() });
         }
         for (read, after, bytes, filter) in reads {

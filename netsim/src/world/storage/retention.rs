@@ -17,7 +17,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const NOMINAL_SIZE: u64 = 256 << 10;
 
 /// A limit in bytes has this many segments, as that of a node does.
-const SEGMENTS_PER_LIMIT: u64 = 8;
+pub(crate) const SEGMENTS_PER_LIMIT: u64 = 8;
 
 /// An interruption lapses after this time.
 const INTERRUPTION_TIME: Duration = Duration::from_secs(1);
@@ -88,8 +88,7 @@ impl World {
         self.oracle.gap_causes.refusing.extend((retention.policy == RetentionPolicy::Refuse).then_some(host));
         self.oracle.uploads.note_policy(host, self.refuses_when_full(host), self.oracle.history.moment());
         if needs_restart {
-            self.crash(host);
-            return self.start(host);
+            return self.restart_with_settings(host);
         }
         self.reconfigure(host);
         self.watch_retention(host, Duration::ZERO);
@@ -104,8 +103,7 @@ impl World {
         if std::mem::replace(&mut self.hosts[host].has_archive, is_enabled) != is_enabled
             && self.hosts[host].core.is_some()
         {
-            self.crash(host);
-            self.start(host);
+            self.restart_with_settings(host);
         }
     }
 

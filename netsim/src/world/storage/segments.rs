@@ -25,13 +25,11 @@ struct Segment {
     /// The broker's state before the first entry.
     checkpoint: Bytes,
     entries: Vec<LogEntry>,
+    /// The size of its entries.
+    bytes: u64,
+    /// Whether a position or a running time goes back within it, as after a start with a slow clock.
+    is_unordered: bool,
     state: State,
-}
-
-impl Segment {
-    fn bytes(&self) -> u64 {
-        self.entries.iter().map(|entry| entry.bytes.len() as u64).sum()
-    }
 }
 
 /// The log files of a data directory.
@@ -113,16 +111,19 @@ impl Segments {
 
     /// Whether the newest segment has reached this size or, without one, its number of entries.
     pub(crate) fn is_full(&self, bytes: Option<u64>) -> bool {
-        bytes.map_or(self.newest().entries.len() >= SEGMENT_ENTRIES, |bytes| self.newest().bytes() >= bytes)
+        bytes.map_or(self.newest().entries.len() >= SEGMENT_ENTRIES, |bytes| self.newest().bytes >= bytes)
     }
 
     /// The size of the entries that retention has not deleted.
     pub(crate) fn bytes(&self) -> u64 {
-        self.segments.iter().filter(|segment| segment.state != State::Deleted).map(Segment::bytes).sum()
+        self.segments.iter().filter(|segment| segment.state != State::Deleted).map(|segment| segment.bytes).sum()
     }
 
     pub(crate) fn append(&mut self, entry: LogEntry) {
-        self.segments.last_mut().expect("a log has a segment").entries.push(entry);
+        let newest = self.segments.last_mut().expect("a log has a segment");
+        newest.bytes += entry.bytes.len() as u64;
+        newest.is_unordered |= newest.entries.last().is_some_and(|last| last.at > entry.at || last.ran > entry.ran);
+        newest.entries.push(entry);
     }
 
     pub(crate) fn begin_segment(&mut self, checkpoint: Bytes) {
@@ -163,8 +164,10 @@ impl Segments {
 
     /// Removes the later half of the newest segment, and returns those entries.
     pub(crate) fn truncate(&mut self) -> Vec<LogEntry> {
-        let entries = &mut self.segments.last_mut().expect("a log has a segment").entries;
-        entries.split_off(entries.len() / 2)
+        let newest = self.segments.last_mut().expect("a log has a segment");
+        let removed = newest.entries.split_off(newest.entries.len() / 2);
+        newest.bytes -= removed.iter().map(|entry| entry.bytes.len() as u64).sum::<u64>();
+        removed
     }
 
     /// Removes the newest segment if the broker can start from the one before it, and returns its entries.
@@ -206,7 +209,8 @@ impl Segments {
                 lost = Some(last.at);
                 continue;
             }
-            let wanted = segment.entries.iter().filter(is_requested).take_while(|entry| {
+            let first = if segment.is_unordered { 0 } else { segment.entries.partition_point(|it| !is_requested(&it)) };
+            let wanted = segment.entries[first..].iter().filter(is_requested).take_while(|entry| {
                 let has_room = bytes < max_bytes;
                 bytes += entry.bytes.len();
                 has_room

@@ -628,7 +628,8 @@ impl World {
         let mut bytes = 40;
         if let InFlight::Event(frame) = &what {
             self.crossings.push((from, to, frame.id));
-            *self.archived_copies.entry([from, to]).or_default() += archived_events_of(&frame.event).len();
+            *self.archived_copies.entry([from, to]).or_default() +=
+                archived_events_of(&frame.event, &mut Vec::new()).len();
             for end in [from, to] {
                 *self.frame_bytes.entry(end).or_default() += frame.event.len();
             }

@@ -4,11 +4,11 @@
 //! rule `netsim-leaves` lets an uninvited leaf publish and subscribe freely at its hub, so only the leaf's own rules
 //! restrict its clients.
 
-use super::program::Program;
 use super::{is_true, list, rules};
 use crate::generated;
 use crate::network::Network;
 use crate::process::{OwnConfig, ProcessConfig};
+use crate::program::Program;
 use crate::up::{Failure, note};
 use enroute_netsim::layout::Layout;
 use std::path::Path;
@@ -22,7 +22,9 @@ pub(super) fn admit(
     program: &Program,
     folder: &Path,
 ) -> Result<(), Failure> {
-    if configs.iter().any(|it| is_closed(&it.settings) || !rules(&it.settings).is_empty()) {
+    let is_invited = layout.is_closed();
+    let needs_invitations = |settings| is_invited && is_true(settings, "require_client_invitation");
+    if configs.iter().map(|it| &it.settings).any(|it| is_closed(it) || needs_invitations(it) || !rules(it).is_empty()) {
         let uninvited = uninvited(configs, network, program)?;
         for (broker, config) in configs.iter_mut().enumerate() {
             if is_closed(&config.settings) && !is_true(&config.settings, "open_network") {
@@ -35,7 +37,7 @@ pub(super) fn admit(
                 note(&format!("no access rule of '{name}' names its leaves, so they may publish and subscribe freely"));
             }
         }
-        admit_monitor(configs, program, folder)?;
+        admit_monitor(configs, is_invited, program, folder)?;
     }
     for (broker, config) in configs.iter_mut().enumerate() {
         reopen(&mut config.settings, network.plan(broker));
@@ -92,8 +94,9 @@ fn admit_leaves<'a>(settings: &mut Table, leaves: impl Iterator<Item = &'a str>)
     true
 }
 
-/// Gives the monitor a first rule, and an invitation from a network key that signs nothing else.
-fn admit_monitor(configs: &mut [OwnConfig], program: &Program, folder: &Path) -> Result<(), Failure> {
+/// Gives the monitor a first rule, and an invitation from a network key that signs nothing else. `is_invited` says that
+/// the scenario has closed the network.
+fn admit_monitor(configs: &mut [OwnConfig], is_invited: bool, program: &Program, folder: &Path) -> Result<(), Failure> {
     let identity = folder.join("monitor");
     let peer = program.key(&identity)?;
     let key = folder.join("monitor-network");
@@ -107,10 +110,12 @@ fn admit_monitor(configs: &mut [OwnConfig], program: &Program, folder: &Path) ->
                 name = "netsim-monitor"
                 who = who
                 admin = true
+                subscribe = "TRUE"
+                owns = ["*"]
             };
             rules.insert(0, rule.into());
         }
-        if is_true(&config.settings, "require_client_invitation") && has_network(&config.settings) {
+        if is_true(&config.settings, "require_client_invitation") && (is_invited || has_network(&config.settings)) {
             append(&mut config.settings, "trusted_networks", [network.as_str()]);
             config.monitor_invitation = Some(invitation.clone());
         }
@@ -123,7 +128,7 @@ fn reopen(settings: &mut Table, plan: &ProcessConfig) {
     let Some(before) = generated::last_written(&plan.file()).and_then(|text| text.parse::<Table>().ok()) else {
         return;
     };
-    if is_closed(&before) && !is_closed(settings) {
+    if is_closed(&before) && !is_closed(settings) && !is_closed(&plan.settings) {
         note(&format!("'{}' was in a closed network at its last start, and is now open", plan.name));
         settings.insert("open_network".into(), true.into());
     } else if is_true(&before, "require_client_invitation") {

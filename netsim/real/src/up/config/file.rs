@@ -1,7 +1,7 @@
 //! Reads one configuration file of the user, with the files that belong to it.
 
-use super::program::Program;
 use crate::process::FLEET_TOKENS;
+use crate::program::Program;
 use crate::up::{Failure, orders};
 use enroute_input::files::Source;
 use enroute_netsim::layout::Layout;
@@ -41,7 +41,7 @@ impl ConfigFile {
             ConfigFile { path: path.into(), broker, settings: Table::new(), fleet_tokens: None, sources: Vec::new() };
         match file.load() {
             Ok(()) => Ok(file),
-            Err(failure) => Err(program.syntax_error(&file.path).unwrap_or(failure)),
+            Err(failure) => Err(program.syntax_error(&file.path).map_or(failure, Failure::from)),
         }
     }
 

@@ -5,23 +5,19 @@
 
 mod admission;
 mod file;
-mod program;
 mod refusals;
 
 use super::{Failure, note};
 use crate::network::Network;
 use crate::process::{FLEET_TOKENS, OwnConfig, merge};
-use crate::setup;
+use crate::program::Program;
+use crate::setup::{self, MAX_MESH_BROKERS};
 use enroute_netsim::layout::Layout;
 use file::ConfigFile;
-use program::Program;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use toml::{Table, Value};
-
-/// The most core brokers of a network with a mesh, in which each pair has two proxies.
-const MAX_MESH_BROKERS: usize = 32;
 
 /// The default of the setting `max_links`.
 const DEFAULT_MAX_LINKS: i64 = 8;
@@ -132,10 +128,10 @@ impl<'a> Files<'a> {
         }
         self.program.check(&draft).map_err(|error| {
             // An error in the user's own file has the right line number.
-            self.of(broker).find_map(|file| self.program.syntax_error(&file.path)).unwrap_or_else(|| {
+            Failure::from(self.of(broker).find_map(|file| self.program.syntax_error(&file.path)).unwrap_or_else(|| {
                 let error = error.replace(&draft.display().to_string(), "the combined configuration");
-                format!("{}: {error}", self.describe(broker, network)).into()
-            })
+                format!("{}: {error}", self.describe(broker, network))
+            }))
         })
     }
 }

@@ -48,6 +48,7 @@ pub(super) fn against_scenario(settings: &Table, generated: &Table) -> Vec<Strin
         // These are generated for every broker.
         ("mesh" | "gateway", _) | ("merge", Some(Value::Boolean(false))) => false,
         ("keep_alive", _) => generated.contains_key("keep_alive"),
+        ("network" | "allow" | "open_network", _) => generated.contains_key("invitation"),
         (_, theirs) => theirs.is_some_and(|theirs| theirs != value),
     };
     let names = settings.iter().filter(|(name, value)| differs(name, value));
