@@ -3,7 +3,7 @@
 //! 1. A subscription is owed each matching and permitted durable event that is published after its confirmation and has a
 //!    receipt. It is owed such a reliable event too, unless the publisher's broker is killed.
 //! 2. That event reaches a consumer, once one is attached and there is a path to it. Only a gap excuses it, and for a
-//!    durable event only in a scenario that limits a log.
+//!    durable event only if a log may have reached one of its limits.
 //! 3. An event is repeated only for a new consumer or as a flagged redelivery, and never after a confirmed acknowledgement.
 //! 4. A sole consumer gets the durable events of each publisher in their order.
 
@@ -13,6 +13,9 @@ use enroute_netsim::history::{History, number_of};
 use enroute_netsim::{Bounds, is_permitted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
+
+/// More than the bytes that a log adds to an event.
+const ENTRY_OVERHEAD: u64 = 256;
 
 /// The broker of a subscription, and its name.
 pub(crate) type Place = (usize, String);
@@ -29,8 +32,9 @@ pub(crate) struct Attachment {
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(crate) struct DurableOracle {
-    /// Whether retention may delete an event that a subscription is owed.
-    pub(crate) has_limited_log: bool,
+    /// The least size limit and age limit that the scenario gives any log.
+    pub(crate) least_log_bytes: Option<u64>,
+    pub(crate) least_log_age: Option<Duration>,
     publications: Vec<Publication>,
     subscriptions: BTreeMap<Place, Subscription>,
     attachments: u64,
@@ -231,8 +235,20 @@ impl DurableOracle {
         [cut_off, without_consumer]
     }
 
+    /// Whether a subscription with a consumer is owed an event that has not been judged.
+    pub(crate) fn has_unjudged(&self) -> bool {
+        self.subscriptions.values().any(|it| !it.consumers.is_empty() && !it.owed.is_empty())
+    }
+
+    /// Whether the publications may have filled a log. A hub can store an event twice, and deletes whole segments.
+    fn may_be_full(&self) -> bool {
+        let bytes: u64 = self.publications.iter().map(|it| it.event.as_bytes().len() as u64 + ENTRY_OVERHEAD).sum();
+        self.least_log_bytes.is_some_and(|limit| 4 * bytes >= limit)
+    }
+
     /// Judges the owed events that a consumer should have by now.
     pub(crate) fn judge(&mut self, parts: &[usize], history: &mut History) {
+        let may_be_full = self.may_be_full();
         for ((home, name), subscription) in &mut self.subscriptions {
             for number in std::mem::take(&mut subscription.owed) {
                 let publication = &self.publications[number];
@@ -243,7 +259,8 @@ impl DurableOracle {
                     subscription.owed.insert(number);
                     continue;
                 }
-                let may_be_lost = self.has_limited_log || publication.mode != Mode::Durable;
+                let is_old = self.least_log_age.is_some_and(|age| publication.at.elapsed() >= age);
+                let may_be_lost = may_be_full || is_old || publication.mode != Mode::Durable;
                 let verdict = history.verdict_mut(subscription.client);
                 verdict.expected += 1;
                 if may_be_lost && subscription.has_gap(publication) {
@@ -337,6 +354,7 @@ mod tests {
         assert_eq!([[0, 1], [0, 0]].map(|parts| case.oracle.waiting(&parts)), [[2, 0], [0, 2]]);
         attach(&mut case.oracle);
         assert_eq!(case.oracle.awaited(&[0, 0]), 2);
+        assert!(case.oracle.has_unjudged());
         assert_eq!(case.judge([0, 0]).missed, 2);
     }
 
@@ -352,9 +370,9 @@ mod tests {
 
     #[test]
     fn a_gap_excuses_only_its_events_and_only_if_a_log_is_limited() {
-        for (has_limited_log, told_and_missed) in [(true, (1, 1)), (false, (0, 2))] {
+        for (limit, told_and_missed) in [(Some(1_000), (1, 1)), (Some(4 << 20), (0, 2)), (None, (0, 2))] {
             let mut case = Case::new();
-            case.oracle.has_limited_log = has_limited_log;
+            case.oracle.least_log_bytes = limit;
             case.oracle.gap(&case.consumer, Gap { after: id(0), until: id(1) });
             let total = case.judge([0, 0]);
             assert_eq!((total.lost_and_told, total.missed), told_and_missed);

@@ -118,8 +118,14 @@ impl Run {
             || layout.settings.own.values().any(|link| link.bandwidth.is_some())
             || run.acts.iter().any(|act| matches!(act.step(), Some(Step::Slow { bandwidth: Some(_), .. })));
         run.oracle.with(|oracle| oracle.has_limited_link = has_limited_link);
-        let has_limited_log = run.acts.iter().any(|act| matches!(act.step(), Some(Step::SetRetention { .. })));
-        run.oracle.with(|oracle| oracle.durable.has_limited_log = has_limited_log);
+        let limits = run.acts.iter().filter_map(|act| match act.step()? {
+            Step::SetRetention { bytes, age_ms, .. } => Some((*bytes, *age_ms)),
+            _ => None,
+        });
+        let least_bytes = limits.clone().filter_map(|(bytes, _)| bytes).min();
+        let least_age_ms = limits.filter_map(|(_, age_ms)| age_ms).min();
+        run.oracle.with(|oracle| oracle.durable.least_log_bytes = least_bytes.map(u64::from));
+        run.oracle.with(|oracle| oracle.durable.least_log_age = least_age_ms.map(Duration::from_millis));
         run.oracle.with(|oracle| oracle.bounds = layout.settings.bounds);
         run.oracle.with(|oracle| oracle.leaves = layout.settings.uplinks.into_keys().collect());
         run.network.start_all().await?;
@@ -146,7 +152,9 @@ impl Run {
             }
         }
         if !self.deferred.is_empty()
-            || self.oracle.with(|oracle| oracle.unjudged() > 0 && oracle.history.complaints().is_empty())
+            || self.oracle.with(|oracle| {
+                (oracle.unjudged() > 0 || oracle.durable.has_unjudged()) && oracle.history.complaints().is_empty()
+            })
         {
             let end = self.moments.len();
             self.begin_step("end".into());

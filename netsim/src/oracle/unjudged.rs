@@ -104,7 +104,7 @@ impl World {
             let awaited = reliable.awaited_by(home, bounds, history).filter(|(_, event)| event.id.is_some());
             awaited.map(move |(_, event)| Awaited { ends: [event.host, home.host], has_consumer: true })
         });
-        let stored = durable.awaited(reliable).chain(replays.awaited(reliable));
+        let stored = durable.awaited(reliable, bounds).chain(replays.awaited(reliable));
         let parts = self.net.graph_with_leaves().parts();
         for awaited in plain.chain(stored).chain(self.awaited_by_readers()).chain(self.awaited_by_devices()) {
             let [source, home] = awaited.ends;

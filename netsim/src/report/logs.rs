@@ -14,6 +14,9 @@ use serde::Serialize;
 pub(crate) const DEFAULT_RETENTION_BYTES: u64 = 4 << 30;
 /// The largest segment of a real log with little stored state.
 const MAX_SEGMENT_BYTES: u64 = 64 << 20;
+/// A leaf has segments of this size, unless its log would need too many of them.
+const LEAF_SEGMENT_BYTES: u64 = 2 << 20;
+const MAX_LEAF_SEGMENTS: u64 = 2_048;
 
 /// The figures of one broker's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -28,7 +31,8 @@ pub struct LogLine {
     pub month_bytes: Option<u64>,
     /// Its size limit. A limit in segments has no such figure.
     pub retention_bytes: Option<u64>,
-    /// The seconds of the workload that fit within that limit. At a leaf, this is the longest outage without a loss.
+    /// The seconds of the workload that fit within that limit, and at a hub within its age limit. At a leaf, this is the
+    /// longest outage without a loss.
     pub holds_s: Option<u64>,
 }
 
@@ -50,13 +54,17 @@ impl World {
             let growth_bytes = host.disk.stored_bytes - mark;
             let rate = basis.has_month().then(|| growth_bytes as f64 / basis.length().as_secs_f64());
             let retention_bytes = size_limit(&host.disk.retention);
+            let leaf = self.net.is_leaf(number);
+            let by_size = retention_bytes.zip(rate).and_then(|(limit, rate)| seconds_held(limit, rate, leaf));
+            // The age limit spares the events that a leaf has yet to upload.
+            let by_age = host.disk.retention.max_age.filter(|_| !leaf).map_or(u64::MAX, |age| age.as_secs());
             LogLine {
                 broker: host.name.to_string(),
-                leaf: self.net.is_leaf(number),
+                leaf,
                 growth_bytes,
                 month_bytes: rate.map(|rate| (rate * HOURS_PER_MONTH * 3_600.0) as u64),
                 retention_bytes,
-                holds_s: retention_bytes.zip(rate).and_then(|(limit, rate)| seconds_held(limit, rate)),
+                holds_s: by_size.map(|seconds| seconds.min(by_age)),
             }
         });
         lines.collect()
@@ -69,8 +77,9 @@ fn size_limit(retention: &Retention) -> Option<u64> {
 }
 
 /// Retention deletes whole segments, so a full log holds one segment less than its limit.
-fn seconds_held(limit: u64, bytes_per_second: f64) -> Option<u64> {
-    let room = limit - (limit / SEGMENTS_PER_LIMIT).min(MAX_SEGMENT_BYTES);
+fn seconds_held(limit: u64, bytes_per_second: f64, is_leaf: bool) -> Option<u64> {
+    let segment = if is_leaf { LEAF_SEGMENT_BYTES.max(limit / MAX_LEAF_SEGMENTS) } else { MAX_SEGMENT_BYTES };
+    let room = limit - segment.min(limit / SEGMENTS_PER_LIMIT);
     (bytes_per_second > 0.0).then(|| (room as f64 / bytes_per_second) as u64)
 }
 

@@ -138,6 +138,7 @@ fn later_rights_regions_and_revocations_replace_those_of_the_files() {
     assert_eq!(uplinks(&scenario, "van-2"), ["hub-3", "hub-4"]);
     assert_eq!(uplinks(&scenario, "Åsa.b"), ["hub-1", "hub-2", "hub-3", "hub-4"]);
     assert!(scenario.leaf_plans.iter().all(|leaf| leaf.name != "van-4"));
+    assert!(!directory.import(FleetOptions::default()).unwrap().toml.contains("example.org"));
 }
 
 #[test]

@@ -20,8 +20,7 @@ const SIGNATURE_BYTES: usize = 64;
 /// The default of the setting `history_age`.
 const DEFAULT_HISTORY_MS: u64 = 7 * 86_400_000;
 /// The settings that change a fleet's figures, and that the scenario does not get.
-const OMITTED: [&str; 7] =
-    ["compression", "keep_alive", "max_links", "memory_limit", "min_links", "peer_costs", "retention_age"];
+const OMITTED: [&str; 6] = ["compression", "keep_alive", "max_links", "memory_limit", "min_links", "peer_costs"];
 
 /// The hubs and the sites, in the order of their names.
 #[derive(Debug, Default)]
@@ -102,6 +101,9 @@ pub(super) fn read(directory: &Path) -> Result<Fleet, ScenarioError> {
     for name in OMITTED.iter().filter(|name| hubs.iter().chain(&sites).any(|it| it.settings.contains_key(**name))) {
         fleet.notes.push(format!("the setting `{name}` is not imported"));
     }
+    if sites.iter().any(|site| site.settings.contains_key("retention_age")) {
+        fleet.notes.push("a site loses events in an outage beyond its `retention_age`, whatever its log holds".into());
+    }
     hubs.retain(|hub| !hub.settings.contains_key("leaf"));
     let mut addresses = BTreeMap::new();
     for file in &hubs {
@@ -124,8 +126,10 @@ pub(super) fn read(directory: &Path) -> Result<Fleet, ScenarioError> {
     }
     fleet.sites.sort_by_cached_key(order);
     if !unknown.is_empty() {
-        let unknown = Vec::from_iter(unknown).join(", ");
-        fleet.notes.push(format!("no hub announces {unknown}; a site that knows no other address dials all hubs"));
+        // The notes enter the scenario, which must have no address.
+        let unknown = unknown.len();
+        let rule = "a site that knows no other address dials all hubs";
+        fleet.notes.push(format!("no hub announces {unknown} of the dialled addresses; {rule}"));
     }
     Ok(fleet)
 }
@@ -256,7 +260,11 @@ impl File {
             is_metered: self.text("link_profile")?.is_some_and(|it| it == "metered"),
             keeps_unwanted_local: flag("keep_unwanted_local")?.unwrap_or(false),
             retention_bytes: self.setting("retention_size", "a size", size)?.unwrap_or(DEFAULT_RETENTION_BYTES),
-            history_ms: age("history_age")?.or(age("retention_age")?).unwrap_or(DEFAULT_HISTORY_MS),
+            history_ms: age("history_age")?
+                .into_iter()
+                .chain(age("retention_age")?)
+                .min()
+                .unwrap_or(DEFAULT_HISTORY_MS),
             refuses_when_full: self.text("retention_policy")?.is_some_and(|it| it == "refuse"),
             rights: (filters != [None, None]).then(|| filters.map(|it| it.unwrap_or_else(|| "TRUE".to_owned()))),
         };

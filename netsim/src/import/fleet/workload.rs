@@ -16,6 +16,8 @@ const DEFAULT_INTERVAL: Duration = Duration::from_mins(1);
 /// Fewer readings of a site, or fewer periods with an outage, are too small a sample for a month.
 const MIN_READINGS: u64 = 30;
 const MIN_PERIODS: u64 = 10;
+/// The most readings that are generated for all sites together.
+const MAX_READINGS: u64 = 500_000;
 /// The longest workload, which keeps all times far from the limits of their types.
 const MAX_LENGTH: Duration = Duration::from_hours(24 * 365);
 
@@ -25,12 +27,10 @@ pub(super) struct Workload {
 }
 
 pub(super) enum Events {
-    Recorded(Playback),
+    /// `rest` is the time that belongs to the last events of a file with times.
+    Recorded { playback: Playback, rest: Duration },
     /// The sites publish one small reading in turn.
-    Repeated {
-        rounds: u64,
-        gap_us: u64,
-    },
+    Repeated { rounds: u64, gap_us: u64 },
 }
 
 /// The fields of the step `flap`.
@@ -120,8 +120,12 @@ fn recorded(
         playback.gap_us = gap_us(interval, publishers.len());
     }
     let gaps = playback.events(&recording.events)?.into_iter().map(|(_, gap)| gap);
-    let length = gaps.fold(Duration::ZERO, Duration::saturating_add);
-    Ok((Events::Recorded(playback), length))
+    let gaps = Vec::from_iter(gaps.filter(|gap| !gap.is_zero()));
+    let span = gaps.iter().copied().fold(Duration::ZERO, Duration::saturating_add);
+    // Ten readings span only nine intervals, which would make every rate too high.
+    let intervals = u32::try_from(gaps.len()).ok().filter(|_| playback.time.is_some());
+    let rest = intervals.and_then(|count| span.checked_div(count)).unwrap_or_default();
+    Ok((Events::Recorded { playback, rest }, span.saturating_add(rest)))
 }
 
 fn repeated(
@@ -135,6 +139,9 @@ fn repeated(
     ensure(period <= MAX_LENGTH, "the period of --offline must be at most a year")?;
     let rounds = (u128::from(MIN_PERIODS) * period.as_micros()).div_ceil(interval.as_micros()) as u64;
     let rounds = rounds.max(MIN_READINGS);
+    let hint = "raise --interval, or shorten the period of --offline";
+    let is_small = rounds.saturating_mul(sites as u64) <= MAX_READINGS;
+    ensure(is_small, format!("{sites} sites with {rounds} readings each exceed {MAX_READINGS} readings; {hint}"))?;
     Ok((Events::Repeated { rounds, gap_us: gap_us(interval, sites) }, interval.mul_f64(rounds as f64)))
 }
 
@@ -144,8 +151,8 @@ fn gap_us(interval: Duration, sites: usize) -> u64 {
 }
 
 fn flapping(outages: Outages, length: Duration, notes: &mut Vec<String>) -> Result<Flapping, ScenarioError> {
-    // The last event of a file may precede the end of the last period a little.
-    let times = length.div_duration_f64(outages.period).round() as u64;
+    // The last event of a file may precede the end of the last period a little. A later outage would dilute the rates.
+    let times = (length.div_duration_f64(outages.period) + 0.1) as u64;
     let length = time(length.as_secs());
     ensure(times > 0, format!("the events span {length}, which is too short for one period of --offline"))?;
     let sample = if times < MIN_PERIODS { "; a typical month needs ten, so give more events" } else { "" };

@@ -169,7 +169,7 @@ fn steps(fleet: &Fleet, lists: &[List], backend: &str, workload: &Workload) -> V
     steps.push("do = \"settle\"".to_owned());
     steps.extend(entries(lists, |it| &it.outages));
     steps.extend(entries(lists, |it| &it.readings));
-    if let Events::Recorded(playback) = &workload.events {
+    if let Events::Recorded { playback, rest } = &workload.events {
         let file = quoted(&playback.file.to_string_lossy());
         let topic = quoted(playback.topic.as_deref().unwrap_or_default());
         let pace = match &playback.time {
@@ -178,6 +178,7 @@ fn steps(fleet: &Fleet, lists: &[List], backend: &str, workload: &Workload) -> V
         };
         let by = quoted(&playback.by);
         steps.push(format!("do = \"replay\", file = {file}, by = {by}, topic = {topic}, mode = \"durable\", {pace}"));
+        steps.extend((!rest.is_zero()).then(|| format!("do = \"wait\", ms = {}", rest.as_millis())));
     }
     steps
 }

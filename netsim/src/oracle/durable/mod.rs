@@ -410,12 +410,13 @@ impl DurableOracle {
     }
 
     /// The promised deliveries that have neither happened nor been judged.
-    pub(super) fn awaited(&self, reliable: &ReliableOracle) -> impl Iterator<Item = Awaited> {
+    pub(super) fn awaited(&self, reliable: &ReliableOracle, bounds: &Bounds) -> impl Iterator<Item = Awaited> {
         self.subscriptions.iter().flat_map(move |((host, _), it)| {
             let is_open = move |number: &usize| {
                 !it.delivered.contains_key(number) && !it.finished.contains(number) && !it.judged.contains(number)
             };
             let awaited = reliable.acknowledged().filter(move |(number, event)| is_open(number) && it.is_owed(event));
+            let awaited = awaited.filter(move |(_, event)| is_permitted(bounds, [event.host, *host], &event.event));
             let has_consumer = !it.consumers.is_empty();
             awaited.map(move |(_, event)| Awaited { ends: [event.host, *host], has_consumer })
         })

@@ -81,6 +81,7 @@ impl World {
             keys.contents.len() - 1
         });
         keys.attempts.insert(number, Attempt { client, key: key.into(), fingerprint, ran, is_unadvertised });
+        self.mark_logs();
         self.metrics.count_publication(&event, self.now);
         let mut keyed = KeyedEvent::new(key, fingerprint as u64, event);
         keyed.owner = self.clients[client].name.to_string();
