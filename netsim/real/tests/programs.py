@@ -366,10 +366,13 @@ class Programs(unittest.TestCase):
     def test_up_gives_a_program_the_rights_archive_and_subscription_of_a_fleet(self) -> None:
         _, network = self.up(self.import_fleet(), "--keep", str(self.folder / "kept"))
         van = ["--broker", network["brokers"]["van-2"]["broker"]]
+        message = self.write("1\n", "message.txt")
         for topic in ["van-1/forged", "van-2/reading"]:
-            self.enroute("pub", *van, "--durable", "--topic", topic, "1")
+            self.enroute("pub", *van, "--durable", "--topic", topic, message)
         hub = ["--broker", network["brokers"]["hub-1"]["broker"]]
-        self.assertIn("van-2/reading", self.enroute("sub", *hub, "--durable", "backend", "--shared", "--count", "1"))
+        # The topic filter discards the brokers' own requests for revocations, which `TRUE` matches.
+        consumer = ["--durable", "backend", "--shared", "--topic", "+/+", "--force-filter"]
+        self.assertIn("van-2/reading", self.enroute("sub", *hub, *consumer, "--count", "1"))
         self.assertIn("archive = true", (self.folder / "kept/hub-2/enroute.toml").read_text(encoding="utf-8"))
         self.assertIn('size = "10485760"', (self.folder / "kept/van-2/enroute.toml").read_text(encoding="utf-8"))
 
