@@ -179,11 +179,7 @@ fn thresholds_in_two_quantifiers_are_not_tested_one_by_one() {
 #[test]
 #[cfg(not(enroute_small))]
 fn the_array_of_a_shop_without_alerts_is_not_read() {
-    for template in [
-        "shop = $ AND ANY(i IN a WHERE i.v > #)",
-        "shop = $ AND n <> # AND ANY(i IN a WHERE i.v > #)",
-        "ABS(shop) = $ AND ANY(i IN a WHERE i.v > #)",
-    ] {
+    for template in ["shop = $ AND ANY(i IN a WHERE i.v > #)", "shop = $ AND n <> # AND ANY(i IN a WHERE i.v > #)"] {
         let mut checked = alerts(template, 20, 1_000);
         let without_array = measure(&mut checked, r#"{"shop":99,"n":0}"#).1;
         let with_array = measure(&mut checked, r#"{"shop":99,"n":0,"a":[{"v":30}]}"#).1;

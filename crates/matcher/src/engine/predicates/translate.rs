@@ -189,6 +189,11 @@ impl Translator<'_> {
             return Vec::new();
         }
         let offers: SmallVec<Vec<Threshold>, 2> = tests.iter().map(FormulaTest::thresholds).collect();
+        // Beside a test on another array, such a body is often the rarest key, which its extreme could not be.
+        let arrays = conjunction.constraints().iter().filter(|it| is_on_array(it)).count();
+        if arrays > 1 && offers.iter().any(Vec::is_empty) && bodies.iter().flatten().copied().any(has_conditions) {
+            return Vec::new();
+        }
         let may_be_key = need == Need::Crowded || has_only_arrays && offers.iter().all(|it| !it.is_empty());
         // As keys, many different bodies are served better by their index. The work of a key is charged to no filter, so
         // it must be shared.
