@@ -15,7 +15,7 @@ use workload::Workload;
 /// The one-way delay of an uplink, unless an option gives it.
 const DEFAULT_DELAY_US: u64 = 50_000;
 
-/// What the directory of a fleet does not say.
+/// The links and the workload of a fleet, which its directory does not describe.
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 #[command(next_help_heading = "Options for a fleet")]
 pub struct FleetOptions {
