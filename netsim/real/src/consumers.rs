@@ -108,11 +108,8 @@ impl State {
     }
 
     fn receive(self: &Arc<State>, message: Message) {
-        // The brokers of a closed network publish these events themselves, and the filter `TRUE` matches them.
-        if message.event().get("enroute.revocations").is_none() {
-            let is_flagged = message.redeliveries() > 0;
-            self.oracle.with(|oracle| oracle.delivered_durably(&self.attachment, message.event(), is_flagged));
-        }
+        let is_flagged = message.redeliveries() > 0;
+        self.oracle.with(|oracle| oracle.delivered_durably(&self.attachment, message.event(), is_flagged));
         if self.attachment.is_shared {
             let numbers = Vec::from_iter(number_of(message.event()));
             tokio::spawn(Arc::clone(self).confirm(numbers, message.ack()));

@@ -370,8 +370,7 @@ class Programs(unittest.TestCase):
         for topic in ["van-1/forged", "van-2/reading"]:
             self.enroute("pub", *van, "--durable", "--topic", topic, message)
         hub = ["--broker", network["brokers"]["hub-1"]["broker"]]
-        # The topic filter discards the brokers' own requests for revocations, which `TRUE` matches.
-        consumer = ["--durable", "backend", "--shared", "--topic", "+/+", "--force-filter"]
+        consumer = ["--durable", "backend", "--shared"]
         self.assertIn("van-2/reading", self.enroute("sub", *hub, *consumer, "--count", "1"))
         self.assertIn("archive = true", (self.folder / "kept/hub-2/enroute.toml").read_text(encoding="utf-8"))
         self.assertIn('size = "10485760"', (self.folder / "kept/van-2/enroute.toml").read_text(encoding="utf-8"))

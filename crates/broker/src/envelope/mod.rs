@@ -18,6 +18,7 @@ mod profile;
 mod reply;
 pub(crate) mod reserved;
 mod retained;
+mod revocations;
 mod roster;
 mod run_scope;
 pub(crate) mod session;
@@ -58,6 +59,7 @@ pub use retained::without_retained;
 pub(crate) use retained::{
     ChangeCursor, Forgotten, HorizonSummary, Lacking, MapSummary, Occasion, Offer, RetainedMessage,
 };
+pub(crate) use revocations::{is_for_other_recipient, is_for_revocations, is_revocation_request};
 pub(crate) use roster::{EndedRun, Goodbye, Revision, RosterEntry, RosterMessage, RosterState, printable};
 pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
 pub(crate) use signal::{Clocks, Inquiry, LagReport, Missed, Request, Signal};

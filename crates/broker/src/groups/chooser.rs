@@ -7,7 +7,8 @@ use super::Groups;
 use super::hashing::{hash_group, hash_key, highest_score};
 use super::members::{count_lost, discard};
 use crate::common::FilterIndex;
-use crate::envelope::{Assignment, AssignmentKind, GroupMarker, max_group_event_bytes};
+use crate::envelope::reserved::attribute::REVOCATION_LIST;
+use crate::envelope::{Assignment, AssignmentKind, GroupMarker, is_revocation_request, max_group_event_bytes};
 use crate::overlay::interest::Network;
 use crate::overlay::routing::{LONG_WAY, Route, SentCopies};
 use crate::requests::Requests;
@@ -155,7 +156,10 @@ impl Groups {
     ) -> SentCopies {
         let mut sent = SentCopies::default();
         let own = net.cx.identity.id;
-        let candidates = self.candidates_by_group(event, net);
+        let mut candidates = self.candidates_by_group(event, net);
+        if is_revocation_request(id, event) {
+            candidates.retain(|group, _| **group == *REVOCATION_LIST);
+        }
         for (group, candidates) in candidates {
             sent.add(hash_group(&group));
             let assignment = Assignment {

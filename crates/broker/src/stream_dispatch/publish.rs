@@ -6,7 +6,7 @@ use crate::common::Batch;
 use crate::context::Timer;
 use crate::durable::{Arrival, StoredEvent, announce_home};
 use crate::envelope::session::Change;
-use crate::envelope::{Age, LOCAL_CHAIN, SESSIONS_NAME, Stream};
+use crate::envelope::{Age, LOCAL_CHAIN, SESSIONS_NAME, Stream, is_revocation_request};
 use crate::journal::{Matched, OnCommit, SessionRecord, Step};
 use crate::overlay::interest::Network;
 use crate::overlay::subscribers::{ANY_TIME, Passage};
@@ -98,7 +98,8 @@ impl Streams {
     #[inline]
     fn offer_as(&mut self, id: EventId, event: &Event, is_reliable: bool, net: &mut Network) -> usize {
         self.durables.retained.retain_passing(id, event, &mut self.journal, &mut net.cx);
-        if !self.durables.has_durable_subscriptions() && !self.replays.has_replays() {
+        if !self.durables.has_durable_subscriptions() && !self.replays.has_replays() || is_revocation_request(id, event)
+        {
             return 0;
         }
         let arrival = Arrival {

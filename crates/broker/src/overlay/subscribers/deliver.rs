@@ -2,7 +2,7 @@
 
 use super::{Clients, Subscription};
 use crate::context::{Context, Received, Receiver};
-use crate::envelope::{LOCAL_CHAIN, Stream, encode_copy_for_leaf};
+use crate::envelope::{LOCAL_CHAIN, Stream, encode_copy_for_leaf, is_for_revocations, is_revocation_request};
 use crate::output::Output;
 use crate::overlay::interest::Network;
 use crate::overlay::routing::SentCopies;
@@ -68,9 +68,14 @@ impl Clients {
         net: &mut Network,
     ) -> DeliveryCounts {
         net.interest.observe(event);
-        let clients = self.deliver(id, event, latest, &mut net.cx);
+        let clients = if is_revocation_request(id, event) {
+            self.deliver_if(id, event, |_, it| it.filter.conjunctions().iter().any(is_for_revocations), &mut net.cx)
+        } else {
+            let clients = self.deliver(id, event, latest, &mut net.cx);
+            net.cx.counters.delivered += clients as u64;
+            clients
+        };
         let mut reached = DeliveryCounts { clients, ..DeliveryCounts::default() };
-        net.cx.counters.delivered += reached.clients as u64;
         let leaves = net.interest.leaves.recipients(event);
         // An earlier run may have passed it on, so long ago that no leaf would recognise the copy.
         if !leaves.is_empty() && latest > net.cx.started_at {

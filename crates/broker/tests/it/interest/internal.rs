@@ -1,9 +1,9 @@
 //! The advertisements of Enroute's own clients.
 
-use crate::support::{SETTLE_TIME, World, parse};
+use crate::support::{SETTLE_TIME, World, durable_subscription, event, parse};
 use enroute_broker::*;
 use enroute_filter::Event;
-use enroute_types::attribute::{REVOCATION, REVOCATION_LIST, internal_only};
+use enroute_types::attribute::{REVOCATION, REVOCATION_LIST, REVOCATION_RECIPIENT, internal_only};
 use enroute_types::*;
 
 const INTERNAL: u64 = 7;
@@ -93,4 +93,44 @@ fn a_leaf_that_keeps_unwanted_events_downloads_no_ordinary_filter_in_advance() {
         assert_eq!(world.status(hub).leaves[0].told, expected);
         assert_eq!(held(&mut world, hub), ALERTS + 1);
     }
+}
+
+#[test]
+fn requests_for_revocations_reach_only_the_subscriptions_that_name_them() {
+    let mut world = World::new();
+    let [hub, asker] = ["hub", "asker"].map(|name| world.start_with_log(name));
+    world.link(asker, hub);
+    let join = |name: &str, filter| Command::Join { name: name.into(), filter, sharing: MemberOptions::default() };
+    world.await_subscribe(hub, 1, "all", "TRUE");
+    world.await_command(hub, 2, durable_subscription("all", "TRUE"));
+    world.await_command(hub, 3, join("all", parse("TRUE")));
+    world.await_subscribe(hub, INTERNAL, "own", "enroute.revocations_for = 'hub'");
+    world.await_command(hub, 8, join(REVOCATION_LIST, parse("enroute.revocations IS NOT NULL")));
+    world.advance(SETTLE_TIME);
+    let [list, exchange] = [REVOCATION_LIST, REVOCATION_RECIPIENT].map(|it| Event::builder().attribute(it, "hub"));
+    for (token, request) in (1..).zip([list.build().unwrap(), exchange.build().unwrap(), event("x", 1)]) {
+        world.publish_as(asker, 1, Purpose::Request(token), request);
+    }
+    world.advance(SETTLE_TIME);
+    assert_eq!([world.values(hub, 1), world.consumed(hub, 2), world.consumed(hub, 3)], [[1], [1], [1]]);
+    assert_eq!(world.deliveries(hub, INTERNAL).len(), 1);
+    assert_eq!(world.inboxes[&(hub, ClientId(8))].durable.len(), 1);
+}
+
+#[test]
+fn a_leaf_downloads_the_filter_for_comparing_revocations_only_of_its_parent() {
+    let mut world = World::new();
+    let hub = world.start("hub");
+    let [site, other] = ["site", "other"].map(|name| world.start_leaf(name));
+    for (broker, name) in [(hub, "hub"), (other, "other")] {
+        world.subscribe(broker, INTERNAL, "own", &format!("enroute.revocations_for = '{name}'"));
+    }
+    world.attach(site, hub);
+    world.attach(other, hub);
+    world.advertise(site, "TRUE");
+    world.advance(SETTLE_TIME);
+    assert_eq!(world.status(site).uplink.unwrap().interest, 1);
+    world.await_publish(site, INTERNAL, Event::builder().attribute(REVOCATION_RECIPIENT, "hub").build().unwrap());
+    world.advance(SETTLE_TIME);
+    assert_eq!(world.deliveries(hub, INTERNAL).len(), 1);
 }

@@ -37,6 +37,7 @@ impl Leaves {
                 has_never_moved: false,
                 table: 0,
                 budget: None,
+                parent: cx.identity.peer_id.clone(),
                 bound: None,
                 interest: InterestReceiver::default(),
                 filters: LeafFilters::default(),

@@ -14,6 +14,7 @@ pub(crate) use quench::DeferredAck;
 pub(super) use quench::{MAX_LEASE, honoured, requested_lease};
 
 use crate::context::Context;
+use crate::envelope::{is_for_other_recipient, is_for_revocations};
 use crate::output::Output;
 use crate::overlay::interest::sync::receiver::{FilterSet, InterestReceiver};
 use crate::overlay::routing::{LinkCounts, ScopeView};
@@ -22,7 +23,7 @@ use bytes::Bytes;
 use enroute_covering::overlaps;
 use enroute_filter::{Conjunction, Event, Filter};
 use matcher::LeafMatcher;
-use narrowing::{Narrowing, is_for_revocations};
+use narrowing::Narrowing;
 use quench::{Quench, Quenched};
 use smallvec::SmallVec;
 use source_links::SourceLinks;
@@ -59,6 +60,8 @@ struct Leaf {
     quenched: Option<Quenched>,
     /// Set while it accepts a match-all filter in place of filters that cost too much.
     budget: Option<budget::Budget>,
+    /// The peer id of this broker.
+    parent: Arc<str>,
     /// The filters of its invitation.
     bound: Option<Arc<Bound>>,
     counts: LinkCounts,
@@ -98,7 +101,7 @@ pub(crate) struct Leaves {
 impl Leaf {
     /// Whether its events could match a filter.
     fn may_serve(&self, wanted: &Conjunction) -> bool {
-        may_serve(&self.scope, self.bound.as_deref(), wanted)
+        may_serve(&self.scope, self.bound.as_deref(), &self.parent, wanted)
     }
 
     fn status(&self, link: LinkId, hides_filters: bool) -> LeafStatus {
@@ -117,10 +120,13 @@ impl Leaf {
     }
 }
 
-/// Whether an event within a scope and an invitation could match a filter.
-fn may_serve(scope: &ScopeView, bound: Option<&Bound>, wanted: &Conjunction) -> bool {
+/// Whether an event within a scope and an invitation could match a filter. A leaf compares revocations only with its
+/// parent, so it needs none of the filters by which each other broker receives such requests.
+fn may_serve(scope: &ScopeView, bound: Option<&Bound>, parent: &str, wanted: &Conjunction) -> bool {
     let is_permitted = |bound: &Bound| bound.publish.conjunctions().iter().any(|it| overlaps(it, wanted));
-    scope.overlaps(wanted) && (bound.is_none_or(is_permitted) || is_for_revocations(wanted))
+    scope.overlaps(wanted)
+        && (bound.is_none_or(is_permitted) || is_for_revocations(wanted))
+        && !is_for_other_recipient(wanted, parent)
 }
 
 impl Leaves {

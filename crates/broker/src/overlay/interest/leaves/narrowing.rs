@@ -5,8 +5,8 @@
 
 use crate::AnnouncedFilter;
 use crate::common::{Bound, cover};
-use crate::envelope::reserved::attribute::{ENROUTE_PREFIX, REVOCATION_PREFIX};
-use crate::envelope::{has_group_marker, with_marks};
+use crate::envelope::reserved::attribute::ENROUTE_PREFIX;
+use crate::envelope::{has_group_marker, is_for_revocations, with_marks};
 use crate::overlay::interest::sync::receiver::{Changes, FilterSet, Step};
 use enroute_covering::covers;
 use enroute_filter::{Conjunction, Constraint, Filter, Limits, Test};
@@ -114,12 +114,6 @@ fn without_guards(right: &Conjunction) -> Conjunction {
     };
     let written = right.constraints().iter().filter(|it| !is_guard(it)).cloned();
     Conjunction::new(written).unwrap_or_else(Conjunction::always)
-}
-
-/// Whether a conjunction asks for revocations, which bypass every bound.
-pub(super) fn is_for_revocations(conjunction: &Conjunction) -> bool {
-    let mut required = conjunction.constraints().iter().filter(|it| *it.test() != Test::Absent);
-    required.any(|it| it.attribute().starts_with(REVOCATION_PREFIX))
 }
 
 fn size(filters: &[AnnouncedFilter]) -> usize {

@@ -145,7 +145,7 @@ impl Leaves {
     pub(super) fn send_steps(&mut self, link: LinkId, cx: &mut Context) {
         let Quench { wanted, following, response_deadlines, .. } = &mut self.quench;
         let Some(leaf) = self.by_link.get_mut(&link) else { return };
-        let serves = |wanted: &Conjunction| may_serve(&leaf.scope, leaf.bound.as_deref(), wanted);
+        let serves = |wanted: &Conjunction| may_serve(&leaf.scope, leaf.bound.as_deref(), &leaf.parent, wanted);
         let own = leaf.filters.passed();
         let table = leaf.table;
         let Some(Quenched { sender, is_match_all, owes_since, until, .. }) = &mut leaf.quenched else { return };
@@ -223,7 +223,7 @@ impl Interests {
         {
             let of_others = wanted.iter().filter(|(filter, it)| {
                 it.is_of_others(filter, leaf.filters.passed())
-                    && may_serve(&ScopeView::Anything, leaf.bound.as_deref(), &it.conjunction)
+                    && may_serve(&ScopeView::Anything, leaf.bound.as_deref(), &leaf.parent, &it.conjunction)
             });
             let difference = Difference::between(before, &leaf.scope, of_others.map(|(_, it)| &*it.conjunction));
             difference.queue(sender, leaf.scope_version, version);
@@ -268,7 +268,7 @@ impl Interests {
                 let Some(leaf) = self.leaves.by_link.get_mut(link) else { continue };
                 let others = without_it - usize::from(leaf.filters.passed().contains(&filter)).min(without_it);
                 let Some(quenched) = leaf.quenched.as_mut().filter(|quenched| !quenched.is_match_all) else { continue };
-                if others == 0 && may_serve(&leaf.scope, leaf.bound.as_deref(), conjunction) {
+                if others == 0 && may_serve(&leaf.scope, leaf.bound.as_deref(), &leaf.parent, conjunction) {
                     quenched.sender.queue_change(&filter, is_added, version);
                 }
             }
