@@ -249,8 +249,12 @@ impl Ledger {
 
     /// Records a violation by a client or its broker.
     pub fn complain(&mut self, client: usize, fault: impl std::fmt::Display) {
+        self.add_violation(format!("{} {fault}", name(client)));
+    }
+
+    pub(super) fn add_violation(&mut self, violation: String) {
         if self.violations.len() < MAX_VIOLATIONS {
-            self.violations.push(format!("{} {fault}", name(client)));
+            self.violations.push(violation);
         }
     }
 

@@ -1,11 +1,13 @@
 //! Fleet scenarios: two hubs, and many metered leaves with one MQTT device each.
 //!
-//! A [`Plan`] expands to [`Action`]s. [`simulate`] plays them in virtual time and `netsim real` with processes, and
-//! both check the deliveries with a [`Ledger`]. This module is internal to those two programs.
+//! A [`Plan`] is the short form of an ordinary [`Scenario`](crate::Scenario), and its phases expand to [`Action`]s.
+//! [`simulate`] plays them in that scenario's [`World`](crate::World) and `netsim real` with processes, and both check
+//! the deliveries with a [`Ledger`]. This module is internal to those two programs.
 //!
 //! Brokers are numbered from 0, hubs first. Each has one MQTT client with the same number and a persistent session: an
 //! application at a hub, or a device at a leaf.
 
+mod device;
 mod ledger;
 mod plan;
 mod report;

@@ -1,16 +1,14 @@
 //! The file of a fleet scenario.
 
 use super::HUBS;
+use crate::report::logs::DEFAULT_RETENTION_BYTES;
 use crate::scenario::error::ensure;
-use crate::{ScenarioError, read_text};
+use crate::{Scenario, ScenarioError, read_text};
 use enroute_broker::{ClientIds, Config};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
-
-/// The keep-alive interval of the metered link profile.
-pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(60);
 
 /// The age limit of events and sessions in a fleet's settings.
 const RETENTION: Duration = Duration::from_hours(60 * 24);
@@ -138,6 +136,7 @@ impl Plan {
         (plan.fleet.leaves, plan.seed) = (leaves.unwrap_or(plan.fleet.leaves), seed.unwrap_or(plan.seed));
         let limit = Config::default().leaves;
         ensure((1..=limit).contains(&plan.fleet.leaves), format!("a fleet must have between 1 and {limit} leaves"))?;
+        ensure(plan.delay() < Duration::from_mins(1), "fleet.delay_ms must be below 60000 (one minute)")?;
         ensure((0.0..=1.0).contains(&plan.fleet.wrong_clocks), "fleet.wrong_clocks must be between 0 and 1")?;
         ensure(
             plan.skipped() <= Duration::from_hours(24 * MAX_SKIPPED_DAYS),
@@ -197,18 +196,41 @@ impl Plan {
         settings
     }
 
-    /// The same settings for a simulated broker.
-    pub(super) fn config(&self, broker: usize) -> Config {
-        let mut config = Config { leaf: broker >= HUBS, name: super::name(broker), ..Config::default() };
-        config.retained.is_kept_from_start = true;
-        config.history_age = Some(RETENTION);
-        config.archive = (self.archive && broker < HUBS).then(Default::default);
-        if broker >= HUBS {
-            config.keep_alive = KEEP_ALIVE;
-            config.client_ids = self.fleet.client_ids;
-            config.retained.is_wanted_only = self.fleet.retained == Retained::Wanted;
-            config.keep_unwanted_local = self.fleet.keep_unwanted_local;
-        }
-        config
+    /// The same network as an ordinary scenario, whose steps only give the brokers their settings.
+    pub(super) fn scenario(&self) -> Scenario {
+        let Sites { closed, keep_unwanted_local, .. } = self.fleet;
+        let last_site = self.fleet.leaves - 1;
+        let delay_us = self.delay().as_micros();
+        let wanted_retained = self.fleet.retained == Retained::Wanted;
+        let site_client_ids = self.fleet.client_ids == ClientIds::Site;
+        let own = "\"topic.l1 = '{name}'\"";
+        let bound = format!("{{ for = 'sites', broker = '{{name}}', publish = {own}, subscribe = {own} }}");
+        let text = format!(
+            "closed = {closed}
+            names.hubs = ['hub-0', 'hub-1']
+            names.sites = 'site-{{00000..{last_site:05}}}'
+            topology = {{ names = ['hub-0', 'hub-1'], links = [['hub-0', 'hub-1', 200]] }}
+            links.compression = 'auto'
+            links.dial = 'both'
+            links.delay_us = [{delay_us}, {delay_us}]
+            links.detection_us = [{delay_us}, {delay_us}]
+            leaf = [{{ for = 'sites', name = '{{name}}', uplinks = ['hub-0', 'hub-1'] }}]
+            bound = [{bounds}]
+            step = [
+                {{ for = 'hubs', do = 'configure', broker = '{{name}}', named = true }},
+                {{ for = 'hubs', do = 'set-archive', broker = '{{name}}', enabled = {archive} }},
+                {{ for = 'hubs', do = 'start-gateway', broker = '{{name}}' }},
+                {{ for = 'sites', do = 'configure', broker = '{{name}}', named = true, metered = true, \
+                   keep_unwanted_local = {keep_unwanted_local} }},
+                {{ for = 'sites', do = 'start-gateway', broker = '{{name}}', wanted_retained = {wanted_retained}, \
+                   site_client_ids = {site_client_ids} }},
+                {{ for = ['hubs', 'sites'], do = 'set-retention', broker = '{{name}}', \
+                   bytes = {DEFAULT_RETENTION_BYTES}, age_ms = {age_ms} }},
+            ]",
+            bounds = if closed { &bound } else { "" },
+            archive = self.archive,
+            age_ms = RETENTION.as_millis(),
+        );
+        Scenario::parse(&text).expect("the text has only numbers and flags from the plan")
     }
 }

@@ -21,6 +21,8 @@ pub(crate) enum Location {
 #[derive(Debug, Default)]
 pub(crate) struct CopyTracker {
     places: BTreeMap<(EventId, BrokerId), Location>,
+    /// The brokers that have held a copy since their last crash.
+    holders: BTreeSet<BrokerId>,
     /// The events that a broker has received from a leaf or a parent.
     come_up: BTreeSet<(EventId, BrokerId)>,
     /// The events that a parent has sent to a leaf.
@@ -56,6 +58,7 @@ impl CopyTracker {
 
     /// Records the arrival of a frame.
     pub(crate) fn arrived(&mut self, at: BrokerId, frame: &EventFrame) {
+        self.holders.extend(frame.destinations.iter().any(|it| *it != at).then_some(at));
         for &destination in &frame.destinations {
             let place = if destination == at { Location::Arrived } else { Location::At(at) };
             self.places.insert((frame.id, destination), place);
@@ -64,6 +67,9 @@ impl CopyTracker {
 
     /// Moves the copies for all destinations of a frame.
     pub(crate) fn set(&mut self, frame: &EventFrame, place: Location) {
+        if let Location::At(holder) = place {
+            self.holders.insert(holder);
+        }
         for &destination in &frame.destinations {
             self.places.insert((frame.id, destination), place);
         }
@@ -73,6 +79,9 @@ impl CopyTracker {
     pub(crate) fn crashed(&mut self, host: usize, broker: BrokerId) -> Vec<EventId> {
         self.gone_down.retain(|&(_, [parent, _])| parent != host);
         let mut events = Vec::new();
+        if !self.holders.remove(&broker) {
+            return events;
+        }
         for (&(event, _), place) in &mut self.places {
             if *place == Location::At(broker) {
                 *place = Location::Lost;

@@ -60,6 +60,13 @@ pub struct LinkTally {
     pub control: Count,
 }
 
+/// Everything that has crossed one link, in both directions.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Carried {
+    pub(crate) volume: Volume,
+    pub(crate) messages: u64,
+}
+
 /// All measurements of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
@@ -67,6 +74,7 @@ pub(crate) struct Metrics {
     pub(crate) control: BTreeMap<&'static str, Count>,
     pub(crate) events: Count,
     pub(crate) links: Vec<LinkTally>,
+    pub(crate) carried: Vec<Carried>,
     /// The incomplete pages of archives, by link, side, sender and receiver.
     archive_pages: BTreeMap<(usize, usize, BrokerId, Option<BrokerId>), Vec<u8>>,
     /// The control and event bytes per second of virtual time.
@@ -101,22 +109,30 @@ const MAX_SECONDS: usize = 3_600;
 
 impl Metrics {
     pub(crate) fn new(links: usize) -> Metrics {
-        Metrics { links: vec![LinkTally::default(); links], load: Load::new(links), ..Metrics::default() }
+        Metrics {
+            links: vec![LinkTally::default(); links],
+            carried: vec![Carried::default(); links],
+            load: Load::new(links),
+            ..Metrics::default()
+        }
     }
 
     pub(crate) fn add_link(&mut self) {
         self.links.push(LinkTally::default());
+        self.carried.push(Carried::default());
         self.load.links.push(Vec::new());
     }
 
     pub(crate) fn count_control(&mut self, now: Time, link: usize, message: &Message, bytes: u64) {
         self.at(now, [bytes, 0]);
+        self.carried[link].messages += 1;
         self.control.entry(kind(message)).or_default().add(bytes);
         self.links[link].control.add(bytes);
     }
 
     /// Counts a frame of the event channel. One without a client's event is a control message of the streams.
     pub(crate) fn count_frame(&mut self, now: Time, link: usize, side: usize, frame: &EventFrame, bytes: u64) {
+        self.carried[link].messages += 1;
         let Some(events) = self.published_events(link, side, frame) else {
             self.at(now, [bytes, 0]);
             self.control.entry("stream").or_default().add(bytes);
@@ -148,6 +164,7 @@ impl Metrics {
 
     /// Counts bytes that leave one side of a link.
     pub(crate) fn count_traffic(&mut self, link: usize, side: usize, at: Time, volume: Volume, kind: TrafficKind) {
+        self.carried[link].volume += volume;
         self.load.add(link, side, at, volume.bytes);
         if let Some(usage) = &mut self.usage {
             usage.count(link, side, at, volume, kind);

@@ -64,6 +64,15 @@ impl Run {
         self.run()
     }
 
+    /// Runs the steps while all brokers are down, for a caller that starts those itself.
+    pub(crate) fn configure(self) -> Result<World, ScenarioError> {
+        let Run { scenario, mut world, mut script, .. } = self;
+        for (number, step) in scenario.steps.into_iter().enumerate() {
+            world.play(number, script.expand(number, step)?);
+        }
+        Ok(world)
+    }
+
     /// Like [`Run::run`], but also returns the final world.
     pub(crate) fn run_and_keep(self) -> Result<(Report, World), ScenarioError> {
         let Run { scenario, seed, mut world, mut script, mut injected } = self;

@@ -1,4 +1,4 @@
-//! The bytes on the wire of one connection, and their timing. Scenarios with `links.compression` and fleets use it.
+//! The bytes on the wire of one connection, and their timing. Scenarios with `links.compression` use it.
 //!
 //! The send window, the compression and the timing of heartbeats are the node's own, from [`enroute_link`]. This module
 //! models the rest of the transport: the tasks that write, the multiplexer, TLS and the line. Events and control
@@ -22,6 +22,7 @@ use enroute_wire::{encode_event_frame, event_frame_size};
 use mix::Mix;
 use queue::Queue;
 use std::collections::VecDeque;
+use std::iter::Sum;
 use std::ops::AddAssign;
 use std::time::Duration;
 
@@ -81,6 +82,14 @@ impl AddAssign for Volume {
         self.bytes += more.bytes;
         self.packets += more.packets;
         self.time += more.time;
+    }
+}
+
+impl Sum for Volume {
+    fn sum<I: Iterator<Item = Volume>>(volumes: I) -> Volume {
+        let mut total = Volume::default();
+        volumes.for_each(|volume| total += volume);
+        total
     }
 }
 

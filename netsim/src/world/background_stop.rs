@@ -71,6 +71,10 @@ impl World {
         true
     }
 
+    pub(crate) fn has_background_stops(&self) -> bool {
+        !self.background_stops.is_empty()
+    }
+
     /// Runs until a broker has no stop under way.
     pub(super) fn await_background_stop(&mut self, host: usize) {
         while self.background_stops.contains_key(&host) && self.step() {}

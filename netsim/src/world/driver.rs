@@ -83,6 +83,9 @@ impl World {
         if !is_lease_renewal(&output) && !is_administrative(&output) {
             self.scheduler.last_activity = self.now;
         }
+        if self.guests.is_addressed(&output) {
+            return self.guests.outputs.push_back((host, output));
+        }
         if let (Some(usage), Output::DeliverDurably { client, delivery, .. }) = (&mut self.oracle.link_usage, &output) {
             let replaying = self.clients.of(*client).filter(|_| delivery.subscriptions[..] == [REPLAY.into()]);
             usage.count_delivery((host, replaying), delivery, self.now);

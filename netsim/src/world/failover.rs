@@ -194,7 +194,7 @@ impl World {
                 self.send_from_deposed(number, link, Input::LinkDown { link: far_end(link), unsent: Vec::new() });
             }
             Output::Fetch { read, after, bytes, .. } => {
-                let Some(fetched) = self.deposed.get(&number).map(|it| it.log.read(after, bytes)) else { return };
+                let Some(fetched) = self.deposed.get(&number).map(|it| it.log.read(after, bytes, None)) else { return };
                 let input = Input::Fetched { read, fetched };
                 self.later(Duration::from_millis(1), Box::new(move |world| world.feed_deposed(number, input)));
             }

@@ -12,6 +12,7 @@ pub(crate) mod cpu;
 pub(crate) mod driver;
 pub(crate) mod failover;
 mod filter_sets;
+mod guests;
 mod invariants;
 pub(crate) mod mqtt;
 pub(crate) mod network;
@@ -42,6 +43,7 @@ use enroute_broker::{Config, Decoded, Input};
 use enroute_types::{BrokerId, EventId, LeafMessage, Message, Status, Time};
 use failover::Deposed;
 use filter_sets::FilterSets;
+use guests::Guests;
 use invariants::InvariantChecks;
 use mqtt::Mqtt;
 use network::Network;
@@ -195,6 +197,7 @@ pub struct World {
     background_stops: BTreeMap<usize, BackgroundStop>,
     pub(crate) net: Network,
     pub(crate) clients: Clients,
+    guests: Guests,
     pub(crate) mqtt: Mqtt,
     pub(crate) filter_sets: FilterSets,
     pub(crate) readers: Readers,
@@ -303,6 +306,7 @@ impl World {
             metrics: Metrics::new(net.edges.len()),
             net,
             clients: Clients::default(),
+            guests: Guests::default(),
             mqtt: Mqtt::default(),
             filter_sets: FilterSets::default(),
             readers: Readers::default(),
@@ -411,7 +415,8 @@ impl World {
             self.complain(format!("the simulation exceeded {limit} steps, which suggests a message loop"));
         }
         let Some((at, number, event)) = self.scheduler.pop() else { return false };
-        self.now = at;
+        // An event is overdue after a skip.
+        self.now = self.now.max(at);
         self.oracle.history.tick();
         if number % 4_096 == 0
             && let Some(progress) = &mut self.progress

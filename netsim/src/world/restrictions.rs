@@ -7,6 +7,7 @@ use crate::oracle::history::number_of;
 use crate::oracle::reliable::ReliableEvent;
 use enroute_broker::{Bound, Input, LeafInvitation, Membership, event_of, without_retained};
 use enroute_filter::Event;
+use enroute_types::rights::{guard_publish, guard_read};
 use enroute_types::{EventFrame, LinkId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,13 +28,21 @@ pub fn is_permitted(bounds: &Bounds, [from, to]: [usize; 2], event: &Event) -> b
 impl World {
     /// Gives a starting broker the restrictions of the other core brokers, and a leaf its own.
     pub(crate) fn send_restrictions(&mut self, host: usize) {
-        if let Some(own) = self.settings.bounds.get(&host).filter(|_| self.net.is_leaf(host)).cloned() {
-            self.feed_alone(host, Input::KeepForbiddenLocal(Some(own)));
+        if let Some(own) = self.settings.bounds.get(&host).filter(|_| self.net.is_leaf(host)) {
+            self.feed_alone(host, Input::KeepForbiddenLocal(Some(self.enforced(own))));
         }
         let others = self.net.restricted_hubs.iter().filter(|other| **other != host && !self.net.is_leaf(**other));
         let told = Vec::from_iter(others.map(|other| (self.hosts[*other].id, self.settings.bounds[other].clone())));
         for (broker, bound) in told {
             self.feed(host, Input::Bound { broker, bound: Some(bound) });
+        }
+    }
+
+    /// A leaf's restriction as a node enforces it. The filters of an invitation get the guards of a right.
+    fn enforced(&self, bound: &Arc<Bound>) -> Arc<Bound> {
+        match self.settings.closed {
+            true => Arc::new(Bound { publish: guard_publish(&bound.publish), subscribe: guard_read(&bound.subscribe) }),
+            false => Arc::clone(bound),
         }
     }
 
@@ -81,6 +90,7 @@ impl World {
             subscribe: Some(bound.subscribe.clone()),
             ..LeafInvitation::default()
         };
+        let bound = self.enforced(&bound);
         self.feed_alone(parent, Input::LeafTrust { link, is_restricted: true });
         self.feed_alone(parent, Input::LeafRights { link, readable: vec![bound.subscribe.clone()] });
         self.feed_alone(parent, Input::LeafBound { link, bound });

@@ -40,6 +40,18 @@ impl World {
         self.scheduler.defer(until, Box::new(wake));
     }
 
+    /// Lets time pass in an instant. The running brokers take it for a suspend that their links survive.
+    pub(crate) fn skip(&mut self, span: Duration) {
+        for number in Vec::from_iter(self.net.connections.keys().copied()) {
+            self.drive_wire(number, |wire, now, sink| wire.skip(span, now, sink));
+        }
+        self.now = self.now + span;
+        let awake = self.hosts.iter_mut().filter(|host| host.suspension.is_none());
+        for core in awake.filter_map(|host| host.core.as_mut()) {
+            core.note_suspend(span, self.now);
+        }
+    }
+
     pub(crate) fn is_suspended(&self, host: usize) -> bool {
         self.hosts[host].suspension.is_some()
     }

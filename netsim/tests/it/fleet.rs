@@ -16,12 +16,12 @@ fn read(file: &str, leaves: Option<usize>) -> Result<Option<Plan>, String> {
 fn a_fleet_delivers_everything_in_all_phases_and_is_deterministic() {
     for (file, is_closed) in [("fleet/sites.toml", true), ("fleet/open.toml", false)] {
         let plan = read(file, Some(3)).unwrap().unwrap();
-        let report = simulate(&plan);
+        let report = simulate(&plan, None);
         assert_eq!(plan.is_closed(), is_closed);
         assert!(report.is_good() && report.simulated.publications == 3 * 30, "{report}");
         assert_eq!(report.simulated.phases.iter().filter(|phase| phase.uplink_bytes > 0).count(), 10, "{report}");
         assert!(report.to_string().contains("MB before retention"), "{report}");
-        assert_eq!(simulate(&plan).to_string(), report.to_string());
+        assert_eq!(simulate(&plan, None).to_string(), report.to_string());
     }
 }
 
@@ -34,7 +34,7 @@ fn a_closed_fleet_delivers_everything_whichever_clocks_and_sleepers_are_drawn() 
     let mut clocks = Vec::new();
     for seed in 1..=8 {
         let plan = Plan::read(Path::new(&file), Some(6), Some(seed)).unwrap().unwrap();
-        let report = simulate(&plan);
+        let report = simulate(&plan, None);
         assert!(report.is_good(), "seed {seed}: {report}");
         let actions = script(&plan).into_iter().flat_map(|(_, actions)| actions);
         clocks.extend(actions.filter_map(|it| if let Action::SetClock { error, .. } = it { error } else { None }));
@@ -47,7 +47,7 @@ fn a_closed_fleet_delivers_everything_whichever_clocks_and_sleepers_are_drawn() 
 #[test]
 fn a_scenario_without_the_newer_keys_is_open_and_has_right_clocks() {
     let plan: Plan = toml::from_str("[fleet]\n[[phase]]\ndo = 'sleep'").unwrap();
-    assert!(!plan.is_closed() && !plan.moves_clocks() && simulate(&plan).is_good());
+    assert!(!plan.is_closed() && !plan.moves_clocks() && simulate(&plan, None).is_good());
 }
 
 #[test]

@@ -53,7 +53,7 @@ pub async fn run(plan: &Plan, program: &Path, folder: &Path) -> Result<FleetRepo
     for (_, process) in std::mem::take(&mut fleet.running).into_values().rev() {
         process.kill().await?;
     }
-    let mut report = simulate(plan);
+    let mut report = simulate(plan, None);
     report.real = Some(real);
     Ok(report)
 }

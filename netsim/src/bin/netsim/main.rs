@@ -31,7 +31,7 @@ enum Failure {
     Write { path: PathBuf, error: std::io::Error },
     #[error("{0}")]
     Explore(ScenarioError),
-    #[error("a fleet scenario does not support --trace, --html or --csv; use --json")]
+    #[error("a fleet scenario does not support --html or --csv; use --json")]
     FleetOutput,
     #[error("{}: not a report from `netsim run --json`: {error}", path.display())]
     Report { path: PathBuf, error: serde_json::Error },
@@ -46,11 +46,11 @@ fn main() -> ExitCode {
         Command::Up { .. } | Command::Do { .. } => Err(real(std::env::args_os().skip(1))),
         Command::Run { file, seed, leaves, json, trace, html, csv } => match Plan::read(&file, leaves, seed) {
             Ok(None) => run(file, seed, trace, html, csv).map(|it| print(&it, json, it.is_good())),
-            Ok(Some(_)) if trace.is_some() || html.is_some() || csv.is_some() => Err(Failure::FleetOutput),
-            Ok(Some(plan)) => {
-                let report = simulate(&plan);
-                Ok(print(&report, json, report.is_good()))
-            }
+            Ok(Some(_)) if html.is_some() || csv.is_some() => Err(Failure::FleetOutput),
+            Ok(Some(plan)) => trace.map(create_trace).transpose().map(|trace| {
+                let report = simulate(&plan, trace);
+                print(&report, json, report.is_good())
+            }),
             Err(error) => Err(Failure::Scenario { path: file, error }),
         },
         Command::Import { file, delay_us, places, unit, fleet } => {
@@ -203,6 +203,11 @@ fn explore(explore: &Explore, kind: Option<ScheduleKind>, out: &Path) -> Result<
     Ok(explored)
 }
 
+fn create_trace(path: PathBuf) -> Result<Box<dyn std::io::Write>, Failure> {
+    let file = File::create(&path).map_err(|error| Failure::Write { path, error })?;
+    Ok(Box::new(BufWriter::new(file)))
+}
+
 fn run(
     file: PathBuf,
     seed: Option<u64>,
@@ -215,8 +220,7 @@ fn run(
     let seed = seed.unwrap_or(scenario.seed);
     let mut run = Run::new(scenario, seed).map_err(wrong)?;
     if let Some(path) = trace {
-        let file = File::create(&path).map_err(|error| Failure::Write { path, error })?;
-        run.world_mut().set_trace(Box::new(BufWriter::new(file)));
+        run.world_mut().set_trace(create_trace(path)?);
     }
     run.world_mut().set_progress(Box::new(|time, publications| {
         show_progress(format_args!("{:.1} s of virtual time, {publications} publications", time.0 as f64 / 1e6));

@@ -3,8 +3,6 @@
 //!
 //! A gateway has one connection to its broker for each job. This module keeps those connections, and passes the
 //! broker's outputs to the [devices], the [wills] and the [check].
-//!
-//! The [fleet simulation](crate::fleet) has a gateway of its own, which shares the [commands] and [messages].
 
 mod check;
 pub(crate) mod commands;

@@ -33,7 +33,7 @@ pub(crate) struct Network {
     pub(crate) edges: Vec<Edge>,
     pub(crate) connections: BTreeMap<u64, Connection>,
     /// The links and the connections of each broker, so that no change of one leaf has to search those of all.
-    edges_at: Vec<Vec<usize>>,
+    pub(crate) edges_at: Vec<Vec<usize>>,
     connections_at: Vec<BTreeSet<u64>>,
     pub(crate) next_connection: u64,
     pub(crate) paths: Paths,

@@ -1,5 +1,6 @@
 //! Gives the connections of a world their [wires](crate::wire), if the scenario has `links.compression`.
 
+use super::Network;
 use super::link::{Connection, Edge};
 use crate::wire::{Channel, HANDSHAKE, INVITATION, Line, Sent, Sink, Terms, Wire};
 use crate::world::SimEvent;
@@ -9,7 +10,7 @@ use enroute_link::keep_alive::{DEFAULT_KEEP_ALIVE_MS, KEEP_ALIVE_MS, KeepAlive, 
 use enroute_types::{Message, Time};
 use std::time::Duration;
 
-/// Further links share a compression context, as the leaves of a large hub do. That limits the contexts to 600 MiB.
+/// Further core links, and further leaves, share a compression context. So many contexts take 600 MiB.
 const MAX_LINKS_WITH_CONTEXTS: usize = 1_000;
 
 /// A real peer id and a real address are so much longer than simulated ones.
@@ -38,6 +39,18 @@ impl Transport {
 pub(crate) struct TimedWire {
     pub(crate) wire: Wire,
     wake_at: Option<Time>,
+}
+
+impl Network {
+    /// Whether a link compresses with contexts of its own. In a large fleet, an even sample of the leaves does.
+    pub(crate) fn has_own_contexts(&self, edge: usize) -> bool {
+        match self.edges[edge] {
+            Edge { uplink: true, hosts: [leaf, _], .. } => {
+                leaf.is_multiple_of(self.leaves.len().div_ceil(MAX_LINKS_WITH_CONTEXTS))
+            }
+            _ => edge < MAX_LINKS_WITH_CONTEXTS,
+        }
+    }
 }
 
 impl World {
@@ -84,7 +97,7 @@ impl World {
             compression => compression,
         };
         let keep_alive = self.keep_alive_at(edge, 1);
-        let terms = Terms { compression, has_own_contexts: edge < MAX_LINKS_WITH_CONTEXTS, keep_alive, dialler };
+        let terms = Terms { compression, has_own_contexts: self.net.has_own_contexts(edge), keep_alive, dialler };
         let mut handshake = HANDSHAKE;
         if self.settings.closed {
             handshake += INVITATION;

@@ -21,15 +21,19 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-/// The range of a batch's duration, in microseconds.
+/// The range of a batch's duration, in microseconds. It is wide, to add races.
 const BATCH_TIME_US: [u64; 2] = [100, 6_000];
 
 /// The number of entries that one summary covers. Small blocks let a filter skip many of them.
 const BLOCK_ENTRIES: usize = 4;
+/// A read builds only so many summaries. They change no result, and would take most of the time of a large fleet.
+const SUMMARIES_PER_READ: usize = 8;
 
 /// The real log's headers for each write and each entry.
-pub(crate) const WRITE_HEADER_BYTES: u64 = 68;
-pub(crate) const ENTRY_HEADER_BYTES: u64 = 20;
+const WRITE_HEADER_BYTES: u64 = 68;
+const ENTRY_HEADER_BYTES: u64 = 20;
+/// A real log stores the appends of about this time in one write.
+const WRITE_TIME: Duration = Duration::from_millis(1);
 
 /// A broker must report a write that has taken this long.
 const STALL_TIME: Duration = Duration::from_secs(30);
@@ -74,9 +78,13 @@ pub(crate) fn is_clock_set(wall_us: i64) -> bool {
 #[derive(Debug)]
 pub(crate) struct Disk {
     random: Random,
+    /// Whether a batch takes [`WRITE_TIME`] and has all requests of its first instant, which predicts better but adds no races.
+    pub(crate) is_steady: bool,
     pub(crate) log: Segments,
     /// The bytes that a real log would have taken for all its writes so far, without checkpoints.
     pub(crate) stored_bytes: u64,
+    /// The time until which further appends share the header of the last write.
+    write_ends: Time,
     pub(crate) losses: Losses,
     pub(crate) retention: Retention,
     pub(crate) audit: Audit,
@@ -108,8 +116,10 @@ impl Disk {
     pub(crate) fn new(seed: u64, host: usize, max_segments: Option<NonZeroUsize>) -> Disk {
         Disk {
             random: seeded(seed, &format!("disk {host}")),
+            is_steady: false,
             log: Segments::default(),
             stored_bytes: 0,
+            write_ends: Time(0),
             losses: Losses::default(),
             retention: Retention::of_size(max_segments),
             audit: Audit::default(),
@@ -216,13 +226,22 @@ impl Disk {
         self.has_had_fault = true;
     }
 
+    /// Counts the header of the write that an append belongs to.
+    fn count_write(&mut self, now: Time) {
+        if now >= self.write_ends {
+            self.stored_bytes += WRITE_HEADER_BYTES;
+            self.write_ends = now + WRITE_TIME;
+        }
+    }
+
     /// Starts the next batch, if there is one, and returns its duration.
     fn begin(&mut self, now: Time) -> Option<Duration> {
         if self.busy.is_some() || self.waiting.is_empty() {
             return None;
         }
         self.busy = Some((std::mem::take(&mut self.waiting), now));
-        Some(self.full_until.since(now) + Duration::from_micros(draw(&mut self.random, BATCH_TIME_US)))
+        let drawn = Duration::from_micros(draw(&mut self.random, BATCH_TIME_US));
+        Some(self.full_until.since(now) + if self.is_steady { WRITE_TIME } else { drawn })
     }
 
     /// Completes a batch that has run since a time, and returns the inputs for the broker.
@@ -246,11 +265,10 @@ impl Disk {
             }
         }
         if has_appended {
-            self.stored_bytes += WRITE_HEADER_BYTES;
             inputs.push(Input::Stored { upto: self.log.stored(), is_full: self.is_segment_full() });
         }
         for (read, after, bytes, filter) in reads {
-            let mut fetched = self.log.read(after, bytes);
+            let mut fetched = self.log.read(after, bytes, filter.as_ref());
             if let Some(filter) = filter {
                 omit_unneeded(&mut fetched.entries, &filter);
             }
@@ -290,11 +308,14 @@ fn omit_unneeded(entries: &mut Vec<LogEntry>, filter: &ReadFilter) {
     let blocks = filter.for_blocks();
     let mut builder = SummaryBuilder::default();
     let mut needed = vec![first.clone()];
-    for block in between.chunks(BLOCK_ENTRIES) {
+    let mut may_need = |block: &[LogEntry]| {
         for entry in block {
             builder.add(&entry.bytes);
         }
-        if blocks.may_need(&builder.finish()) {
+        blocks.may_need(&builder.finish())
+    };
+    for (number, block) in between.chunks(BLOCK_ENTRIES).enumerate() {
+        if number >= SUMMARIES_PER_READ || may_need(block) {
             needed.extend(block.iter().filter(|entry| filter.needs(&entry.bytes)).cloned());
         }
     }
@@ -382,7 +403,13 @@ impl World {
     pub(crate) fn submit_to_disk(&mut self, host: usize, work: DiskRequest) {
         let disk = &mut self.hosts[host].disk;
         if !disk.has_failed || matches!(work, DiskRequest::Fetch { .. }) {
-            disk.waiting.push(work);
+            if let DiskRequest::Append { .. } = work {
+                disk.count_write(self.now);
+            }
+            match &mut disk.busy {
+                Some((batch, since)) if disk.is_steady && *since == self.now => batch.push(work),
+                _ => disk.waiting.push(work),
+            }
             self.start_disk_batch(host);
         }
     }

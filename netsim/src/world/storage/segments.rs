@@ -1,12 +1,14 @@
 //! The contents of a broker's log: its segments, and the gaps that a repair or a backup has recorded.
 
 use bytes::Bytes;
-use enroute_broker::{After, Fetched, LogEntry};
+use enroute_broker::{After, Fetched, LogEntry, ReadFilter, SummaryBuilder};
 use enroute_types::{Position, Time};
 use std::time::Duration;
 
 /// A segment with this many entries is full.
 const SEGMENT_ENTRIES: usize = 10;
+/// The number of entries that a stored summary covers.
+const SUMMARISED_ENTRIES: usize = 256;
 
 /// The state of a segment's file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,6 +27,8 @@ struct Segment {
     /// The broker's state before the first entry.
     checkpoint: Bytes,
     entries: Vec<LogEntry>,
+    /// The summaries of its complete blocks of entries.
+    summaries: Vec<Vec<u8>>,
     /// The size of its entries.
     bytes: u64,
     /// Whether a position or a running time goes back within it, as after a start with a slow clock.
@@ -124,6 +128,13 @@ impl Segments {
         newest.bytes += entry.bytes.len() as u64;
         newest.is_unordered |= newest.entries.last().is_some_and(|last| last.at > entry.at || last.ran > entry.ran);
         newest.entries.push(entry);
+        if let Some(block) = newest.entries.as_chunks::<SUMMARISED_ENTRIES>().0.get(newest.summaries.len()) {
+            let mut summary = SummaryBuilder::default();
+            for entry in block {
+                summary.add(&entry.bytes);
+            }
+            newest.summaries.push(summary.finish());
+        }
     }
 
     pub(crate) fn begin_segment(&mut self, checkpoint: Bytes) {
@@ -166,6 +177,7 @@ impl Segments {
     pub(crate) fn truncate(&mut self) -> Vec<LogEntry> {
         let newest = self.segments.last_mut().expect("a log has a segment");
         let removed = newest.entries.split_off(newest.entries.len() / 2);
+        newest.summaries.truncate(newest.entries.len() / SUMMARISED_ENTRIES);
         newest.bytes -= removed.iter().map(|entry| entry.bytes.len() as u64).sum::<u64>();
         removed
     }
@@ -194,8 +206,9 @@ impl Segments {
         self.gaps.iter_mut().map(|(after, until)| [*after, *until.get_or_insert(start)]).collect()
     }
 
-    /// Reads about `max_bytes`, and at most to the end of one segment.
-    pub(crate) fn read(&self, after: After, max_bytes: usize) -> Fetched {
+    /// Reads about `max_bytes`, and at most to the end of one segment. It omits the blocks that a filter does not need,
+    /// apart from the first and the last entry, which show the range.
+    pub(crate) fn read(&self, after: After, max_bytes: usize, filter: Option<&ReadFilter>) -> Fetched {
         let is_requested = |entry: &&LogEntry| match after {
             After::Position(position) => entry.at > position,
             After::Ran(ran) => entry.ran.as_millis() >= ran.since(Time(0)).as_millis(),
@@ -210,12 +223,20 @@ impl Segments {
                 continue;
             }
             let first = if segment.is_unordered { 0 } else { segment.entries.partition_point(|it| !is_requested(&it)) };
-            let wanted = segment.entries[first..].iter().filter(is_requested).take_while(|entry| {
+            let requested = segment.entries.iter().enumerate().skip(first).filter(|(_, entry)| is_requested(entry));
+            let wanted = requested.take_while(|(_, entry)| {
                 let has_room = bytes < max_bytes;
                 bytes += entry.bytes.len();
                 has_room
             });
-            entries.extend(wanted.cloned());
+            let wanted = Vec::from_iter(wanted.map(|(index, _)| index));
+            let blocks = filter.map(ReadFilter::for_blocks);
+            for block in wanted.chunk_by(|a, b| a / SUMMARISED_ENTRIES == b / SUMMARISED_ENTRIES) {
+                let summary = segment.summaries.get(block[0] / SUMMARISED_ENTRIES);
+                let is_needed = blocks.as_ref().zip(summary).is_none_or(|(blocks, summary)| blocks.may_need(summary));
+                let is_kept = |index: &&usize| is_needed || [wanted.first(), wanted.last()].contains(&Some(*index));
+                entries.extend(block.iter().filter(is_kept).map(|index| segment.entries[*index].clone()));
+            }
             break;
         }
         let end = entries.last().is_none_or(|entry| entry.at == self.stored());
@@ -251,7 +272,7 @@ mod tests {
 
     /// The first entry, the number of entries, whether the log ends there, and the end of the lost range.
     fn read(log: &Segments, after: After) -> (u64, usize, bool, Option<u64>) {
-        let Fetched { entries, end, lost } = log.read(after, 1 << 20);
+        let Fetched { entries, end, lost } = log.read(after, 1 << 20, None);
         (entries.first().map_or(0, |entry| entry.at.number), entries.len(), end, lost.map(|lost| lost.number))
     }
 
@@ -262,7 +283,7 @@ mod tests {
         assert_eq!(read(&log, After::Position(position(30))), (31, 10, true, None));
         assert_eq!(read(&log, After::Position(position(40))), (0, 0, true, None));
         assert_eq!(read(&log, After::Ran(Time(35_000))), (35, 6, true, None));
-        assert_eq!(log.read(After::Position(position(0)), 12).entries.len(), 3);
+        assert_eq!(log.read(After::Position(position(0)), 12, None).entries.len(), 3);
     }
 
     #[test]
