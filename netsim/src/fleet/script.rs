@@ -49,7 +49,7 @@ pub enum Action {
     Skip(Duration),
     /// Deletes all data of a stopped hub except for its key.
     Wipe(usize),
-    /// Sets whether the leaves can connect to a hub that has none of them. A start makes a hub reachable.
+    /// Sets whether the leaves can connect to a hub that has none of them.
     Reach { hub: usize, is_reachable: bool },
     /// Publishes a reading if the client is the site's device, and otherwise a command for that site.
     Publish { client: usize, site: usize },

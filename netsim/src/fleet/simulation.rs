@@ -75,6 +75,8 @@ struct Fleet {
     devices: BTreeMap<usize, Device>,
     /// The bytes that each hub had stored when it last lost its disk.
     wiped_bytes: [u64; HUBS],
+    /// The number of the world's complaints that the ledger has.
+    complaints: usize,
 }
 
 impl Fleet {
@@ -88,20 +90,20 @@ impl Fleet {
             world.backup(hub, EMPTY_DISK.into(), true);
         }
         let ledger = Ledger::new(plan);
-        Fleet { world, leaves: plan.leaves(), ledger, devices: BTreeMap::new(), wiped_bytes: [0; HUBS] }
+        Fleet { world, leaves: plan.leaves(), ledger, devices: BTreeMap::new(), wiped_bytes: [0; HUBS], complaints: 0 }
     }
 
     fn measure(&mut self, name: &'static str, actions: Vec<Action>) -> Measurement {
         let bytes = |fleet: &mut Fleet| Vec::from_iter(fleet.traffic().iter().map(|it| it.bytes));
         let began = self.world.now();
         let before = bytes(self);
-        let earlier_messages = [0, 1].map(|hub| self.messages(hub));
+        let earlier_messages: [u64; HUBS] = std::array::from_fn(|hub| self.messages(hub));
         for action in actions {
             if self.ledger.is_good() {
                 self.play(action);
             }
         }
-        let hubs = [0, 1].map(|hub| HubUsage {
+        let hubs = std::array::from_fn(|hub| HubUsage {
             log_bytes: self.world.hosts[hub].disk.stored_bytes - self.wiped_bytes[hub],
             messages: Some(self.messages(hub) - earlier_messages[hub]),
             ..HubUsage::default()
@@ -128,7 +130,7 @@ impl Fleet {
             Action::Start(brokers) => brokers.for_each(|broker| self.start(broker)),
             Action::Stop(brokers) => {
                 brokers.for_each(|broker| self.stop(broker));
-                while self.world.has_background_stops() {
+                while self.world.has_background_stops() && self.ledger.is_good() {
                     self.run_for(POLL_INTERVAL);
                 }
             }
@@ -164,7 +166,9 @@ impl Fleet {
             }
             Action::Publish { client, site } => {
                 let publication = self.ledger.publish(client, site);
-                self.devices.entry(client).and_modify(|device| device.publish(&publication, &mut self.world));
+                if let Some(device) = self.devices.get_mut(&client) {
+                    device.publish(&publication, &mut self.world);
+                }
             }
             Action::Wait(span) => self.run_for(span),
             Action::Drain => self.drain(),
@@ -179,13 +183,15 @@ impl Fleet {
     }
 
     fn stop(&mut self, broker: usize) {
-        self.devices.entry(broker).and_modify(|device| device.release_session(&mut self.world));
+        if let Some(device) = self.devices.get_mut(&broker) {
+            device.release_session(&mut self.world);
+        }
         self.run_for(STAGGER);
         self.end(broker);
         self.world.stop_in_background(broker);
     }
 
-    /// Takes leave of a broker that is about to end.
+    /// Checks the gaps of a broker that is about to end, and drops its device.
     fn end(&mut self, broker: usize) {
         self.check_gaps(broker);
         self.devices.remove(&broker);
@@ -212,10 +218,13 @@ impl Fleet {
     fn run_for(&mut self, span: Duration) {
         let end = self.world.now() + span;
         while let Some((broker, output)) = self.world.next_guest_output(end) {
-            self.devices.entry(broker).and_modify(|device| device.handle(output, &mut self.ledger, &mut self.world));
+            if let Some(device) = self.devices.get_mut(&broker) {
+                device.handle(output, &mut self.ledger, &mut self.world);
+            }
         }
-        if self.ledger.is_good() {
-            self.world.complaints().iter().for_each(|complaint| self.ledger.add_violation(complaint.clone()));
+        for complaint in &self.world.complaints()[self.complaints..] {
+            self.ledger.add_violation(complaint.clone());
+            self.complaints += 1;
         }
     }
 }

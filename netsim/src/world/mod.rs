@@ -184,6 +184,8 @@ pub(crate) struct Host {
 /// A simulated network of brokers and clients, with its oracle and measurements.
 pub struct World {
     pub(crate) settings: Settings,
+    /// The filters in the invitations of a closed network's leaves.
+    invitations: restrictions::Bounds,
     pub(crate) random: Random,
     /// The workers draw their retries from this stream, so that those shift no other draw.
     pub(crate) retry_random: Random,
@@ -287,7 +289,8 @@ impl Host {
 
 impl World {
     /// Builds a world with all brokers down; see [`World::start_all`].
-    pub fn new(settings: Settings) -> World {
+    pub fn new(mut settings: Settings) -> World {
+        let invitations = restrictions::guard_invitations(&mut settings);
         let mut random = seeded(settings.seed, "world");
         let mut hosts: Vec<Host> = (0..settings.brokers.len()).map(|place| Host::new(&settings, place)).collect();
         let net = Network::new(&settings, &mut random);
@@ -320,6 +323,7 @@ impl World {
             trace: None,
             progress: None,
             outputs: Vec::new(),
+            invitations,
             settings,
         }
     }

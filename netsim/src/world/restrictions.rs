@@ -2,9 +2,9 @@
 //! them. A leaf keeps its forbidden events local, and its parent enforces what it may receive. A parent may also
 //! have a rule for the events that a leaf publishes, which the leaf does not know.
 
-use crate::World;
 use crate::oracle::history::number_of;
 use crate::oracle::reliable::ReliableEvent;
+use crate::{Settings, World};
 use enroute_broker::{Bound, Input, LeafInvitation, Membership, event_of, without_retained};
 use enroute_filter::Event;
 use enroute_types::rights::{guard_publish, guard_read};
@@ -14,6 +14,8 @@ use std::sync::Arc;
 
 /// A time at which no scenario has ended, in seconds since 1970.
 const INVITATION_EXPIRY: u64 = 1_800_000_000;
+/// The team that `enroute fleet add` names.
+const TEAM: &str = "sites";
 
 /// The restrictions of brokers, by broker index.
 pub type Bounds = BTreeMap<usize, Arc<Bound>>;
@@ -25,24 +27,29 @@ pub fn is_permitted(bounds: &Bounds, [from, to]: [usize; 2], event: &Event) -> b
     from == to || may_leave() && may_enter()
 }
 
+/// Gives the leaves' restrictions in a closed network the guards of a right, as a node does with the filters of an
+/// invitation. Returns those filters as they were written.
+pub(super) fn guard_invitations(settings: &mut Settings) -> Bounds {
+    let mut written = Bounds::new();
+    for (leaf, bound) in settings.bounds.iter_mut().filter(|_| settings.closed) {
+        if settings.uplinks.contains_key(leaf) {
+            let guarded = Bound { publish: guard_publish(&bound.publish), subscribe: guard_read(&bound.subscribe) };
+            written.insert(*leaf, std::mem::replace(bound, Arc::new(guarded)));
+        }
+    }
+    written
+}
+
 impl World {
     /// Gives a starting broker the restrictions of the other core brokers, and a leaf its own.
     pub(crate) fn send_restrictions(&mut self, host: usize) {
         if let Some(own) = self.settings.bounds.get(&host).filter(|_| self.net.is_leaf(host)) {
-            self.feed_alone(host, Input::KeepForbiddenLocal(Some(self.enforced(own))));
+            self.feed_alone(host, Input::KeepForbiddenLocal(Some(Arc::clone(own))));
         }
         let others = self.net.restricted_hubs.iter().filter(|other| **other != host && !self.net.is_leaf(**other));
         let told = Vec::from_iter(others.map(|other| (self.hosts[*other].id, self.settings.bounds[other].clone())));
         for (broker, bound) in told {
             self.feed(host, Input::Bound { broker, bound: Some(bound) });
-        }
-    }
-
-    /// A leaf's restriction as a node enforces it. The filters of an invitation get the guards of a right.
-    fn enforced(&self, bound: &Arc<Bound>) -> Arc<Bound> {
-        match self.settings.closed {
-            true => Arc::new(Bound { publish: guard_publish(&bound.publish), subscribe: guard_read(&bound.subscribe) }),
-            false => Arc::clone(bound),
         }
     }
 
@@ -84,13 +91,14 @@ impl World {
         if !self.settings.closed {
             return self.feed_alone(parent, Input::LeafBound { link, bound });
         }
+        let written = self.invitations.get(&leaf).unwrap_or(&bound);
         let invitation = LeafInvitation {
             expires_at: INVITATION_EXPIRY,
-            publish: Some(bound.publish.clone()),
-            subscribe: Some(bound.subscribe.clone()),
+            team: Some(TEAM.to_owned()),
+            publish: Some(written.publish.clone()),
+            subscribe: Some(written.subscribe.clone()),
             ..LeafInvitation::default()
         };
-        let bound = self.enforced(&bound);
         self.feed_alone(parent, Input::LeafTrust { link, is_restricted: true });
         self.feed_alone(parent, Input::LeafRights { link, readable: vec![bound.subscribe.clone()] });
         self.feed_alone(parent, Input::LeafBound { link, bound });

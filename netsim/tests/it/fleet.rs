@@ -53,9 +53,11 @@ fn a_scenario_without_the_newer_keys_is_open_and_has_right_clocks() {
 #[test]
 fn faults_beyond_their_limits_are_refused() {
     let scratch = TempDir::new("fleet");
-    for (text, cause) in
-        [("wrong_clocks = 30", "between 0 and 1"), ("[[phase]]\ndo = 'long-sleep'\ndays = 51", "50 days")]
-    {
+    for (text, cause) in [
+        ("wrong_clocks = 30", "between 0 and 1"),
+        ("delay_ms = 60_000", "one minute"),
+        ("[[phase]]\ndo = 'long-sleep'\ndays = 51", "50 days"),
+    ] {
         let file = scratch.write("fleet.toml", &format!("[fleet]\n{text}"));
         assert!(Plan::read(Path::new(&file), None, None).unwrap_err().to_string().contains(cause), "{text}");
     }
@@ -67,4 +69,14 @@ fn the_number_of_leaves_is_checked() {
     assert!(read("fleet/sites.toml", Some(0)).unwrap_err().contains("between 1 and"));
     assert!(read("star.toml", Some(5)).unwrap_err().contains("[fleet]"));
     assert!(read("star.toml", None).unwrap().is_none());
+}
+
+#[test]
+fn a_trace_names_the_hubs_and_the_sites() {
+    let scratch = TempDir::new("fleet");
+    let file = scratch.write("trace", "");
+    let plan: Plan = toml::from_str("[fleet]\nleaves = 1\n[[phase]]\ndo = 'sleep'").unwrap();
+    assert!(simulate(&plan, Some(Box::new(std::fs::File::create(&file).unwrap()))).is_good());
+    let trace = std::fs::read_to_string(file).unwrap();
+    assert!(trace.contains("hub-1") && trace.contains("site-00000"), "{trace}");
 }

@@ -104,3 +104,23 @@ fn a_sweep_varies_the_number_of_sites() {
     let swept = serde_json::to_value(sweep.run(file.as_ref(), |_, _| ()).unwrap()).unwrap();
     assert_eq!(swept["lines"].as_array().map(Vec::len), Some(2), "{swept}");
 }
+
+#[test]
+fn an_event_that_the_guard_of_an_invitation_withholds_is_not_lost() {
+    let text = r#"
+        closed = true
+        topology = { names = ['h'], links = [] }
+        leaf = [{ name = 's', uplinks = ['h'] }]
+        bound = [{ broker = 's', publish = 'TRUE', subscribe = 'secret IS NULL AND x = 1' }]
+        client = [
+            { name = 'p', broker = 'h', advertise = { a = 'TRUE' } },
+            { name = 'c', broker = 's', subscribe = { a = 'x = 1' } },
+        ]
+        step = [
+            { do = 'settle' },
+            { do = 'publish', client = 'p', event = '{"x":1,"secret":[1,2]}' },
+            { do = 'publish', client = 'p', event = '{"x":1}' },
+        ]"#;
+    let report = Run::new(Scenario::parse(text).unwrap(), 1).and_then(Run::run_with_usage).unwrap();
+    assert!(report.is_good() && report.events.messages == 1, "{report}");
+}

@@ -26,7 +26,7 @@ const BATCH_TIME_US: [u64; 2] = [100, 6_000];
 
 /// The number of entries that one summary covers. Small blocks let a filter skip many of them.
 const BLOCK_ENTRIES: usize = 4;
-/// A read builds only so many summaries. They change no result, and would take most of the time of a large fleet.
+/// A read tests the summaries on a sample of so many blocks. All would take most of the time of a large fleet.
 const SUMMARIES_PER_READ: usize = 8;
 
 /// The real log's headers for each write and each entry.
