@@ -1,16 +1,17 @@
 //! The application's handle to a session.
 
-use crate::connection::Dialed;
+use crate::connection::Transport;
 use crate::connection::failover::{DialTarget, Failover};
 use crate::connection::notices::Notices;
 use crate::connection::request::{Request, unless_refused};
 use crate::connection::request_queue::{RequestQueue, session_ended};
+use crate::connection::stream::Stream;
 use crate::connection::task::{SessionState, SessionTask};
 use crate::consume::gaps::Gaps;
 use crate::consume::home::{ConsumerSessions, HomeConnector};
 use crate::consume::inbox::{Arrival, Inbox};
 use crate::consume::queue::SubscriptionQueue;
-use crate::in_process::PendingQueue;
+use crate::in_process::{Accepted, BrokerQueue, Inlet};
 use crate::memory::Account;
 use crate::publish::offline_buffer::OfflineBuffer;
 use crate::rate::Rate;
@@ -25,7 +26,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{oneshot, watch};
-use tracing::Instrument;
 
 /// A session with a broker. Clones share the session. It ends when the last clone is dropped, and the broker then
 /// removes its subscriptions and advertisements, except for durable subscriptions.
@@ -118,36 +118,26 @@ impl Client {
         F: Future<Output = Result<S, ClientError>> + Send + 'static,
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        Client::start_local(move |_| connect().map_ok(Dialed::new), options).await
+        let brokers = Failover::new(1, false, move |_| connect().map_ok(Stream::new));
+        let (client, task) = Client::new(brokers, options, Settings::default());
+        task.start().await.map(|()| client)
     }
 
-    /// Like [`Client::start`], for a broker in this process. After the handshake, the stream carries only requests.
-    /// Only `enroute-node` uses it, and it may change.
+    /// Like [`Client::start`], for a broker in this process. Only `enroute-node` uses it, and it may change.
     ///
     /// # Errors
-    /// As [`Client::start`].
+    /// Any error of `connect`.
     #[doc(hidden)]
-    pub async fn start_in_process<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
-        mut connect: impl FnMut() -> (S, PendingQueue) + Send + 'static,
-        options: Options,
-    ) -> Result<Client, ClientError> {
-        let connect = move |_| {
-            let (stream, queue) = connect();
-            std::future::ready(Ok(Dialed { stream, queue: Some(queue) }))
-        };
-        Client::start_local(connect, options).await
-    }
-
-    async fn start_local<C, F, S>(connect: C, options: Options) -> Result<Client, ClientError>
+    pub async fn start_in_process<C, F, I, Q>(mut connect: C, options: Options) -> Result<Client, ClientError>
     where
-        C: FnMut(DialTarget) -> F + Send + 'static,
-        F: Future<Output = Result<Dialed<S>, ClientError>> + Send + 'static,
-        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        C: FnMut() -> F + Send + 'static,
+        F: Future<Output = Result<Accepted<I, Q>, ClientError>> + Send + 'static,
+        I: Inlet,
+        Q: BrokerQueue,
     {
-        let (client, mut task) = Client::new(Failover::new(1, false, connect), options, Settings::default());
-        let connection = task.connect().await?;
-        tokio::spawn(task.run(Some(connection)).in_current_span());
-        Ok(client)
+        let (client, task) = Client::new(Failover::new(1, false, move |_| connect()), options, Settings::default());
+        client.shared.requests.set_local();
+        task.start().await.map(|()| client)
     }
 
     /// Like [`Client::start`], for one of several brokers on a network. The session tries them in turn, and after a
@@ -168,21 +158,24 @@ impl Client {
         F: Future<Output = Result<S, ClientError>> + Send + 'static,
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let connect = move |target| connect(target).map_ok(Dialed::new);
+        let connect = move |target| connect(target).map_ok(Stream::new);
         let offline = settings.offline;
         let fails_over = brokers > 1 && (options.reconnect || offline);
-        let (mut client, mut task) = Client::new(Failover::new(brokers, true, connect), options, settings);
+        let (mut client, task) = Client::new(Failover::new(brokers, true, connect), options, settings);
         client.fails_over = fails_over;
-        let connection = if offline { None } else { Some(task.connect().await?) };
-        tokio::spawn(task.run(connection).in_current_span());
+        if offline {
+            task.spawn(None)
+        } else {
+            task.start().await?
+        }
         Ok(client)
     }
 
-    fn new<C, F, S>(mut brokers: Failover<C>, mut options: Options, settings: Settings) -> (Client, SessionTask<C>)
+    fn new<C, F, T>(mut brokers: Failover<C>, mut options: Options, settings: Settings) -> (Client, SessionTask<C>)
     where
         C: FnMut(DialTarget) -> F + Send + 'static,
-        F: Future<Output = Result<Dialed<S>, ClientError>> + Send + 'static,
-        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        F: Future<Output = Result<T, ClientError>> + Send + 'static,
+        T: Transport,
     {
         options.reconnect |= settings.offline;
         brokers.invitation = settings.invitation;
@@ -242,6 +235,13 @@ impl Client {
     #[doc(hidden)]
     pub fn narrow_window(&self) {
         self.shared.inbox.narrow();
+    }
+
+    /// Calls a function at the session's first loss, so that no task has to wait for that. Only the gateway uses it, and it
+    /// may change.
+    #[doc(hidden)]
+    pub fn on_first_loss(&self, call: impl FnOnce() + Send + 'static) {
+        self.shared.inbox.on_first_loss(Box::new(call));
     }
 
     /// Sets the function that opens sessions with other brokers. `enroute-client` calls this.
@@ -471,6 +471,7 @@ impl Client {
             self.command_nowait(command);
         }
         let (sender, done) = oneshot::channel();
+        self.shared.requests.begin_close();
         if self.shared.requests.put(Request::Close { done: sender }).await.is_ok() {
             // The sender is dropped when the session has ended.
             let _ = done.await;

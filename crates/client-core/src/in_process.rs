@@ -1,7 +1,7 @@
 //! The interface between a session and a broker in the same process. Only `enroute-node` uses it, and it may change.
 //!
-//! The session takes the broker's output straight from its queue, and shares each event with the other recipients.
-//! Neither side sends heartbeats.
+//! The session passes typed requests to an [`Inlet`], and takes the broker's output straight from a [`BrokerQueue`]. It
+//! shares each event with the other recipients. The broker has no task for it, and neither side sends heartbeats.
 
 use crate::connection::in_flight::InFlight;
 use crate::connection::reader::dispatch_durable;
@@ -12,12 +12,12 @@ use crate::memory::Untaken;
 use crate::{ClientError, Delivery};
 use bytes::{Bytes, BytesMut};
 use enroute_filter::{Event, Limits};
-use enroute_types::{BrokerId, EventId, MatchedSubscriptions, Receipt, RequestId, Time};
-use enroute_wire::ServerFrame;
+use enroute_types::{BrokerId, Command, EventId, MatchedSubscriptions, Purpose, Receipt, RequestId, Time};
+use enroute_wire::{ServerFrame, ServerHello};
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use tokio::sync::oneshot;
 
 /// A valid event with its id, which all recipients share.
 pub type SharedEvent = Arc<(EventId, Event, Option<Durable>)>;
@@ -42,17 +42,66 @@ pub struct SharedDelivery {
     pub size: usize,
 }
 
-/// The broker's queue for one connection. Dropping it ends the connection.
-pub trait BrokerQueue: Send + Sync {
-    /// Takes whole frames, and the deliveries that follow them. Returns `None` at the end of the connection.
-    fn poll_take(&self, context: &Context<'_>) -> Poll<Option<(BytesMut, Vec<SharedDelivery>)>>;
+/// A connection that the broker has accepted.
+#[derive(Debug)]
+pub struct Accepted<I, Q> {
+    /// The broker's hello.
+    pub hello: ServerHello,
+    /// The way to the broker.
+    pub inlet: I,
+    /// The way back.
+    pub queue: Q,
+}
+
+/// A request that is not encoded.
+#[derive(Debug)]
+pub enum TypedRequest {
+    /// A publication.
+    Publish(Purpose, Event),
+    /// A command, with its [size](enroute_wire::command_size).
+    Command(Box<Command>, usize),
+    /// A request for the broker's status, or for the trace of an event.
+    Status(Option<Event>),
+}
+
+/// The broker's intake for one connection. Any thread may poll it. Dropping it ends the connection.
+pub trait Inlet: Send + 'static {
+    /// Applies any new access rules, and then takes all requests, at the pace that the broker allows. If that fails, it
+    /// never returns, and the [`BrokerQueue`] ends with the reason.
+    fn submit(&mut self, requests: &mut Vec<(RequestId, TypedRequest)>) -> impl Future<Output = ()> + Send;
+
+    /// Waits until [`Inlet::submit`] has to be called even without requests. Cancel safe.
+    fn changed(&mut self) -> impl Future<Output = ()> + Send;
+
+    /// Notes that the session ends the connection on purpose.
+    fn say_goodbye(&mut self);
+}
+
+/// The broker's queue for one connection.
+pub trait BrokerQueue: Send + Sync + 'static {
+    /// Takes the next output. Returns `None` at the end of the connection.
+    fn poll_take(&self, context: &Context<'_>) -> Poll<Option<Taken>>;
 
     /// Lets the broker deliver into the inbox while [`BrokerQueue::poll_take`] is pending.
     fn attach(&self, inbox: DirectInbox);
+
+    /// Grants credit for further deliveries.
+    fn add_credit(&self, deliveries: u32);
+
+    /// Ends the queue if the broker is halted before it can do that itself.
+    fn watch_broker(&self) -> impl Future<Output = Infallible> + Send;
 }
 
-/// Receives the queue when the broker has accepted the hello.
-pub type PendingQueue = oneshot::Receiver<Box<dyn BrokerQueue>>;
+/// The output of a broker, in the order of these fields.
+#[derive(Debug)]
+pub struct Taken {
+    /// The frames that need no credit.
+    pub frames: Vec<ServerFrame>,
+    /// Encoded frames with the handles that dropped deliveries have defined.
+    pub definitions: BytesMut,
+    /// The deliveries of plain subscriptions.
+    pub deliveries: Vec<SharedDelivery>,
+}
 
 /// Delivers to the application without waking the session's task.
 pub struct DirectInbox {
@@ -109,12 +158,7 @@ impl DirectInbox {
     /// # Errors
     /// The frame is not a [`ServerFrame::DurableDelivery`] of a valid event.
     pub fn push_durable(&self, mut frame: ServerFrame) -> Result<(), ClientError> {
-        if let ServerFrame::DurableDelivery { delivery, .. } = &mut frame
-            && !delivery.subscriptions.is_empty()
-        {
-            // The event may be a small part of a large read buffer, unless it comes from a stored session.
-            delivery.event = Bytes::copy_from_slice(&delivery.event);
-        }
+        unshare(&mut frame);
         dispatch_durable(frame, self.broker, &Limits::default(), &self.inbox, None)
     }
 
@@ -131,6 +175,17 @@ impl DirectInbox {
 impl fmt::Debug for DirectInbox {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("DirectInbox")
+    }
+}
+
+/// Copies an event that may be a small part of a large read buffer. That of a stored session has a buffer of its own.
+pub(crate) fn unshare(frame: &mut ServerFrame) {
+    match frame {
+        ServerFrame::DurableDelivery { delivery, .. } if !delivery.subscriptions.is_empty() => {
+            delivery.event = Bytes::copy_from_slice(&delivery.event);
+        }
+        ServerFrame::Answer { event, .. } => *event = Bytes::copy_from_slice(event),
+        _ => {}
     }
 }
 

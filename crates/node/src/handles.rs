@@ -101,7 +101,7 @@ impl Handles {
             admission,
             revocations,
             renewals: Arc::new(renewals),
-            tasks: Arc::default(),
+            tasks: Arc::new(Tasks::new()),
             reloaded_peers: watch::Sender::default(),
             lost_at_shutdown: Arc::default(),
             long_filters: Arc::default(),

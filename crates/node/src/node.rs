@@ -21,8 +21,6 @@ use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::watch;
 
-/// The buffer size of the pipe for an in-process client's requests.
-const PIPE_BYTES: usize = 64 << 10;
 /// How long a shutdown waits for the pending publications of in-process clients.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -227,7 +225,7 @@ impl Node {
     }
 
     async fn connect_in_process(&self, principal: Principal, options: Options) -> Result<Client, ClientError> {
-        let client = clients::connect(self.clients.clone(), principal, PIPE_BYTES, options).await?;
+        let client = clients::connect(self.clients.clone(), principal, options).await?;
         let mut pending = self.pending.lock();
         // Scanning only a full list keeps the cost of a connection constant.
         if pending.len() == pending.capacity() {

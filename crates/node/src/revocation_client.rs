@@ -29,8 +29,6 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The buffer size of the pipe to the broker.
-const PIPE_BYTES: usize = 4 << 10;
 /// The timeout of the hourly request, and the delay before the internal client is restarted.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -64,7 +62,7 @@ struct RevocationClient<'a> {
 impl RevocationClient<'_> {
     async fn run(context: &Arc<ClientContext>, file_writer: Option<&FileWriter>) -> Result<(), ClientError> {
         let options = Options { software: "follows revocations".into(), ..Options::default() };
-        let client = clients::connect(context.clone(), Principal::Own, PIPE_BYTES, options).await?;
+        let client = clients::connect(context.clone(), Principal::Own, options).await?;
         let follower = RevocationClient { context, file_writer, client, advertised: OnceCell::new() };
         tokio::try_join!(
             follower.subscribe(),

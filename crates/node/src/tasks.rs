@@ -2,6 +2,8 @@
 
 use futures::future::BoxFuture;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
+use tokio::runtime::Handle;
 use tokio::task::JoinError;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -9,10 +11,13 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 /// The running tasks of one node.
-#[derive(Default)]
 pub(crate) struct Tasks {
+    /// The node's runtime. A client in this process may run on another one, or on none.
+    runtime: Handle,
     /// All tasks except the swarm task.
     pub(crate) tracker: TaskTracker,
+    /// The sessions in this process. They run on their callers' runtimes, so a halt cannot end them.
+    pub(crate) sessions: TaskTracker,
     /// The links that are up or draining.
     pub(crate) open_links: TaskTracker,
     /// Starts a graceful shutdown: accept nothing new, say goodbye, and drain the queues.
@@ -29,6 +34,23 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
+    /// # Panics
+    /// Outside a runtime.
+    pub(crate) fn new() -> Tasks {
+        Tasks {
+            runtime: Handle::current(),
+            tracker: TaskTracker::new(),
+            sessions: TaskTracker::new(),
+            open_links: TaskTracker::new(),
+            stopping: CancellationToken::new(),
+            dials_ended: CancellationToken::new(),
+            closing: CancellationToken::new(),
+            halt: CancellationToken::new(),
+            failure: OnceLock::new(),
+            stopping_since: OnceLock::new(),
+        }
+    }
+
     /// Waits until the shutdown begins, and returns the time of that.
     pub(crate) async fn stopping_since(&self) -> Instant {
         self.stopping.cancelled().await;
@@ -49,7 +71,7 @@ impl Tasks {
     /// Tasks are boxed because tokio generates kilobytes of code for each type of future.
     fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
         let halt = self.halt.clone();
-        self.tracker.spawn(
+        self.tracker.spawn_on(
             async move {
                 tokio::select! {
                     () = task => {}
@@ -57,6 +79,7 @@ impl Tasks {
                 }
             }
             .in_current_span(),
+            &self.runtime,
         );
     }
 
@@ -100,4 +123,17 @@ impl Tasks {
         let _ = self.failure.set(reason);
         self.stopping.cancel();
     }
+}
+
+/// Lets other tasks run. Unlike tokio's function, it does not rely on the scheduler of the thread that polls it, which
+/// may be a caller's.
+pub(crate) fn yield_now() -> impl Future<Output = ()> + Send {
+    let mut has_yielded = false;
+    std::future::poll_fn(move |context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
 }

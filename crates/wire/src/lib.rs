@@ -75,7 +75,7 @@ pub use link::{LinkFeatures, LinkFrame, MAX_BLOCK_BYTES};
 pub use mac::{hash_of_part, mac_input, verify_mac};
 pub use names::Names;
 pub use replicas::ReplicaHello;
-pub use requests::{NOTIFICATION, decode_reply, encode_command};
+pub use requests::{NOTIFICATION, command_size, decode_reply, encode_command};
 pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, seal_scope};
 pub use signed::{placement_of, seal_placed_link_state};
 pub use text::{MAX_TEXT, ShortText};

@@ -20,12 +20,13 @@ use crate::control::check_text;
 use crate::frame::put_frame;
 use crate::layout::Reader;
 use crate::{ClientFrame, Kind, ShortText, WireError};
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use enroute_filter::Filter;
 use enroute_types::{
     BrokerId, Command, ConsumerLimits, EventId, Home, MemberOptions, Position, Purpose, Receipt, Refusal, Reply,
     RequestId,
 };
+use enroute_types::{SessionChange, SessionCommand};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +58,9 @@ enum CompactCommand {
     Refuse { name: Arc<str>, at: Position, reason: Arc<str> },
     FindDurable { name: Arc<str> },
 }
+
+/// The size that [`command_size`] assumes for an acknowledgement or a grant of credit.
+const SHORT_COMMAND_BYTES: usize = 64;
 
 fn is_compact_command(command: &Command) -> bool {
     matches!(
@@ -129,16 +133,56 @@ pub fn encode_command(request: RequestId, command: &Command, out: &mut BytesMut)
     }
     let start = out.len();
     let mut command = command.clone();
-    put_attachments(&mut command, out)
-        .and_then(|()| put_json_command(request, &command, out))
-        .inspect_err(|_| out.truncate(start))
+    take_attachments(&mut command, |number, bytes| {
+        crate::encode_publish_as(NOTIFICATION, Purpose::Numbered(number), bytes, out)
+    })
+    .and_then(|()| put_json_command(request, &command, out))
+    .inspect_err(|_| out.truncate(start))
 }
 
-/// Appends the attachments of a command, and removes them from it.
-fn put_attachments(command: &mut Command, out: &mut BytesMut) -> Result<(), WireError> {
+/// The approximate size of a command's frame without its attachments, for a connection that does not encode it.
+///
+/// # Errors
+/// As [`encode_command`].
+pub fn command_size(command: &Command) -> Result<usize, WireError> {
+    check_text(Kind::Request, "name", command.name())?;
+    if is_always_short(command) {
+        return Ok(SHORT_COMMAND_BYTES);
+    }
+    let mut out = BytesMut::new();
+    if is_compact_command(command) {
+        encode_command(NOTIFICATION, command, &mut out)?;
+    } else {
+        let mut command = command.clone();
+        take_attachments(&mut command, |_, _| Ok(()))?;
+        put_json_command(NOTIFICATION, &command, &mut out)?;
+    }
+    Ok(out.len())
+}
+
+/// Recognises the commands that accompany each message, whose size is not worth measuring.
+fn is_always_short(command: &Command) -> bool {
+    match command {
+        Command::Acknowledge { .. } => true,
+        Command::Session { command, .. } => match &**command {
+            SessionCommand::Credit(_) => true,
+            SessionCommand::Update(SessionChange { put, remove, ack, adopt, .. }) => {
+                put.is_empty() && remove.is_empty() && adopt.is_empty() && ack.len() <= SessionCommand::WINDOW as usize
+            }
+            _ => false,
+        },
+        _ => false,
+    }
+}
+
+/// Removes the attachments of a command, checks them, and passes each on with its number.
+fn take_attachments(
+    command: &mut Command,
+    mut put: impl FnMut(u64, &Bytes) -> Result<(), WireError>,
+) -> Result<(), WireError> {
     if let Some(event) = command.event_mut().and_then(Option::take) {
         crate::event::check_event(Kind::PublishAs, event.as_bytes())?;
-        return crate::encode_publish_as(NOTIFICATION, Purpose::Numbered(0), event.as_bytes(), out);
+        return put(0, event.as_bytes());
     }
     let Command::Session { command, .. } = command else { return Ok(()) };
     let Some(change) = command.change_mut() else { return Ok(()) };
@@ -148,7 +192,7 @@ fn put_attachments(command: &mut Command, out: &mut BytesMut) -> Result<(), Wire
         event.into_iter().chain(long.map(|(number, (_, it))| (number, std::mem::take(&mut it.value))))
     {
         crate::event::check_event(Kind::PublishAs, &bytes)?;
-        crate::encode_publish_as(NOTIFICATION, Purpose::Numbered(number), &bytes, out)?;
+        put(number, &bytes)?;
     }
     Ok(())
 }
@@ -222,7 +266,7 @@ pub fn decode_reply(json: &str) -> Result<Reply, WireError> {
 mod tests {
     use super::*;
     use crate::{Frame, FrameReader, ServerFrame, Traffic};
-    use enroute_types::{DurableCommand, SessionChange, SessionCommand};
+    use enroute_types::DurableCommand;
 
     const REQUEST: RequestId = RequestId(7);
 

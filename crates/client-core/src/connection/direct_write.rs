@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Waker};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 /// A future that any thread may poll.
@@ -17,6 +18,8 @@ struct Work {
     future: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// The waker of the session's task, which continues whenever the future has to wait.
     waker: Waker,
+    /// The runtime of that task, for the timers and tasks that the future creates.
+    runtime: Handle,
 }
 
 /// Drops the future, as soon as no other thread is polling it.
@@ -33,7 +36,7 @@ impl DirectWrite {
     pub(crate) async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
         let (sender, mut result) = oneshot::channel();
         let future = Box::pin(async { drop(sender.send(work.await)) });
-        *self.0.lock() = Some(Work { future, waker: Waker::noop().clone() });
+        *self.0.lock() = Some(Work { future, waker: Waker::noop().clone(), runtime: Handle::current() });
         let _guard = CancelGuard(self);
         let result = poll_fn(|context| {
             let mut work = self.0.lock();
@@ -48,7 +51,9 @@ impl DirectWrite {
 
     /// Polls the future on this thread. Returns false if there is none, or if another thread is polling it.
     pub(crate) fn try_poll(&self) -> bool {
-        let Some(mut work) = self.0.try_lock().filter(|work| work.is_some()) else { return false };
+        let Some(mut work) = self.0.try_lock() else { return false };
+        let Some(runtime) = work.as_ref().map(|work| work.runtime.clone()) else { return false };
+        let _entered = runtime.enter();
         // Otherwise tokio's cooperative budget could defer the work until this thread's runtime runs again, which may
         // be never.
         let polling = tokio::task::unconstrained(async { poll(&mut work) });
@@ -57,7 +62,7 @@ impl DirectWrite {
 }
 
 fn poll(work: &mut Option<Work>) {
-    if let Some(Work { future, waker }) = work
+    if let Some(Work { future, waker, .. }) = work
         && future.as_mut().poll(&mut Context::from_waker(waker)).is_ready()
     {
         *work = None;

@@ -1,11 +1,10 @@
 //! Failover: a session tries its brokers in turn.
 
-use super::{Connection, Dialed, Liveness};
+use super::{Connection, Liveness, Transport};
 use crate::{ClientError, Options};
 use enroute_wire::{HelloRefused, MAX_TEXT, RefusalCode};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The bounds of the exponential backoff between handshake attempts. The actual delay is a random fraction of it, which
 /// spreads out clients whose handshakes have collided.
@@ -57,11 +56,11 @@ pub(crate) struct Failover<C> {
     connect: C,
 }
 
-impl<C, F, S> Failover<C>
+impl<C, F, T> Failover<C>
 where
     C: FnMut(DialTarget) -> F + Send + 'static,
-    F: Future<Output = Result<Dialed<S>, ClientError>> + Send + 'static,
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    F: Future<Output = Result<T, ClientError>> + Send + 'static,
+    T: Transport,
 {
     pub(crate) fn new(count: usize, needs_heartbeats: bool, connect: C) -> Failover<C> {
         let count = count.max(1);
@@ -79,7 +78,7 @@ where
 
     /// Tries each broker once, starting after the one that was tried last. The first connection therefore follows the
     /// configured order, and a reconnect prefers another broker.
-    pub(crate) async fn connect(&mut self, options: &Options) -> Result<Box<Connection<S>>, ClientError> {
+    pub(crate) async fn connect(&mut self, options: &Options) -> Result<Box<Connection<T>>, ClientError> {
         let mut errors = Vec::new();
         for _ in 0..self.count {
             self.current = (self.current + 1) % self.count;
@@ -101,7 +100,7 @@ where
 
     /// Retries if the stream ends during the handshake, because a broker silently drops some streams when many clients
     /// connect at the same time.
-    async fn connect_current(&mut self, options: &Options) -> Result<Box<Connection<S>>, ClientError> {
+    async fn connect_current(&mut self, options: &Options) -> Result<Box<Connection<T>>, ClientError> {
         let (mut wait, mut again) = (INITIAL_HANDSHAKE_DELAY, false);
         loop {
             let dialed = (self.connect)(DialTarget { broker: self.current, again }).await?;

@@ -129,6 +129,11 @@ impl Window {
         RequestId(self.first + self.waiters.len() as u64)
     }
 
+    /// A number that grows with each reply.
+    pub(crate) fn progress(&self) -> u64 {
+        self.next().0 - self.unanswered as u64
+    }
+
     /// Adds the waiter for the request with the [next](Window::next) number.
     #[inline(always)]
     pub(crate) fn push(&mut self, waiter: Waiter) {

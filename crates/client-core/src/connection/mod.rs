@@ -1,7 +1,8 @@
 //! A session's connections to its broker.
 //!
 //! The [`task`] opens one [`Connection`] after another. Handles put requests into the [`request_queue`], the [`writer`]
-//! sends them, and they are [`in_flight`] until the [`reader`] has their replies.
+//! sends them, and they are [`in_flight`] until the [`reader`] has their replies. The [`Transport`] below them is a byte
+//! [`stream`], or a [`local`] broker.
 
 pub(crate) mod active;
 mod claiming;
@@ -10,37 +11,29 @@ pub(crate) mod failover;
 mod handles;
 pub(crate) mod in_flight;
 pub(crate) mod keepalive;
+mod local;
 pub(crate) mod notices;
 mod producer_gate;
 pub(crate) mod reader;
 pub(crate) mod request;
 pub(crate) mod request_queue;
 pub(crate) mod state;
+pub(crate) mod stream;
 pub(crate) mod task;
 mod writer;
 
-use crate::in_process::{BrokerQueue, DirectInbox, PendingQueue};
 use crate::{ClientError, IdleTimeout, KEEP_ALIVE_RANGE, Options, ProgressCounter};
-use bytes::{Bytes, BytesMut};
 use enroute_filter::Limits;
 use enroute_types::BrokerId;
 use enroute_types::software::Software;
-use enroute_wire::{
-    self as wire, ClientFrame, ClientHello, FrameReader, Names, ReplicaHello, ServerFrame, ServerHello, ShortText,
-};
-use futures::FutureExt;
-use handles::HandleTable;
+use enroute_wire::{ReplicaHello, ServerHello};
 use in_flight::InFlight;
-use reader::{MIN_READ_BYTES, Reader};
-use request::Waiter;
+use reader::Reader;
 use std::sync::Arc;
 use std::time::Duration;
 use task::SessionState;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use writer::Writer;
+use writer::{Outlet, Writer};
 
-/// The time limit for the broker's hello.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for which a closing session waits for outstanding replies.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
 
@@ -73,51 +66,50 @@ impl Liveness {
     }
 }
 
-/// A stream before its handshake.
-pub(crate) struct Dialed<S> {
-    pub(crate) stream: S,
-    /// Present if the broker is in this process.
-    pub(crate) queue: Option<PendingQueue>,
+/// The way to a broker and back.
+pub(crate) trait Transport: Send + Sized + 'static {
+    type Outlet: Outlet;
+
+    /// Exchanges the hellos. Only a replicated broker has the second part of the result.
+    fn greet(
+        &mut self,
+        options: &Options,
+        invitation: Option<&str>,
+    ) -> impl Future<Output = Result<(ServerHello, Option<ReplicaHello>), ClientError>> + Send;
+
+    /// Returns the sending half, and the future that receives until the connection ends.
+    fn split(self, reader: Reader<'_>, terms: Terms) -> (Self::Outlet, impl Future<Output = ClientError> + Send);
 }
 
-impl<S> Dialed<S> {
-    pub(crate) fn new(stream: S) -> Dialed<S> {
-        Dialed { stream, queue: None }
-    }
+/// The results of a handshake that a transport needs.
+pub(crate) struct Terms {
+    limits: Limits,
+    liveness: Liveness,
+    /// The heartbeat interval that a replicated broker suggests. Only a session that reconnects gains by it.
+    suggested_interval: Option<Duration>,
 }
 
-/// A stream whose handshake is complete.
-pub(crate) struct Connection<S> {
-    stream: S,
-    /// Replaces the inbound direction of the stream if the broker is in this process.
-    queue: Option<Box<dyn BrokerQueue>>,
-    frames: FrameReader,
+/// A transport whose handshake is complete.
+pub(crate) struct Connection<T> {
+    transport: T,
     hello: ServerHello,
     /// `None` unless the broker is replicated.
     replicas: Option<ReplicaHello>,
-    /// The heartbeat interval that a replicated broker suggests. Only a session that reconnects gains by it.
-    suggested_interval: Option<Duration>,
-    liveness: Liveness,
+    terms: Terms,
 }
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
+impl<T: Transport> Connection<T> {
     /// Performs the handshake. The result is boxed, because each future that it passes through would keep a copy.
     pub(crate) async fn open(
-        Dialed { mut stream, queue }: Dialed<S>,
+        mut transport: T,
         liveness: Liveness,
         options: &Options,
         invitation: Option<&str>,
-    ) -> Result<Box<Connection<S>>, ClientError> {
-        let mut frames = FrameReader::new(wire::Traffic::ToClient);
-        let hello =
-            tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange_hellos(&mut stream, &mut frames, options, invitation));
-        let (hello, replicas) = hello.await.map_err(|_| ClientError::protocol("the handshake timed out"))??;
+    ) -> Result<Box<Connection<T>>, ClientError> {
+        let (hello, replicas) = transport.greet(options, invitation).await?;
         let suggested_interval = replicas.as_ref().filter(|_| options.reconnect).map(|replicas| replicas.keep_alive);
-        let queue = match queue {
-            Some(queue) => Some(queue.await.map_err(|_| closed_by_broker())?),
-            None => None,
-        };
-        Ok(Box::new(Connection { stream, queue, frames, hello, replicas, suggested_interval, liveness }))
+        let terms = Terms { limits: hello.limits.clone(), liveness, suggested_interval };
+        Ok(Box::new(Connection { transport, hello, replicas, terms }))
     }
 
     pub(crate) fn broker(&self) -> BrokerId {
@@ -140,58 +132,41 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
 
     /// Runs until the connection fails, or returns `Ok` when the session is closed. The unsent requests in `pending` go
     /// first.
-    pub(crate) async fn run(
+    #[expect(clippy::boxed_local, reason = "the caller would keep room for an unboxed connection")]
+    pub(crate) fn run<'a>(
         self: Box<Self>,
-        session: &SessionState,
-        pending: &Arc<InFlight>,
-        mut on_reply: impl FnMut(Waiter, ServerFrame),
-    ) -> Result<(), ClientError> {
+        session: &'a SessionState,
+        pending: &'a Arc<InFlight>,
+    ) -> impl Future<Output = Result<(), ClientError>> + Send + 'a {
+        // An `async fn` would keep room for the parts of `self` as long as the connection lasts.
         session.inbox.reset_credit();
-        if let Some(queue) = &self.queue {
-            queue.attach(DirectInbox {
-                inbox: Arc::clone(&session.inbox),
-                requests: Arc::clone(&session.requests),
-                pending: Arc::clone(pending),
-                broker: self.hello.broker,
-            });
-        }
-        let ServerHello { broker, limits, .. } = self.hello;
-        let (read_half, write_half) = tokio::io::split(self.stream);
-        let mut writer = Writer::new(write_half, broker, self.queue.is_none());
-        let interval = self.liveness.interval_for(self.suggested_interval);
-        if let Some(interval) = interval {
-            writer.set_keep_alive(interval)?;
-        }
-        let is_suggested = self.liveness.interval.is_none();
-        let mut idle = self.liveness.idle_timeout(interval);
-        if is_suggested && interval.is_some() {
-            idle.shorten_first_check();
-        }
-        let (names, handles) = (Names::default(), HandleTable::default());
-        let reader = Reader { broker, frames: self.frames, names, handles, limits: &limits, session, pending };
-        let mut reading = std::pin::pin!(match self.queue {
-            Some(queue) => reader.read_queue(queue, &mut on_reply).left_future(),
-            None => Box::pin(reader.read(read_half, idle, &mut on_reply)).right_future(),
-        });
+        let broker = self.broker();
+        let (outlet, reading) = self.transport.split(Reader::new(broker, session, pending), self.terms);
+        let mut reading = Box::pin(reading);
+        let mut writer = Box::new(Writer::new(outlet, broker));
         let shared = (Arc::clone(&session.requests), Arc::clone(pending), Arc::clone(&session.inbox));
         let writing = Box::pin(async move { writer.run(&shared.0, &shared.1, &shared.2).await.map(|()| writer) });
-        let mut writer = tokio::select! {
-            writer = session.requests.writing.run(writing) => writer?,
-            error = &mut reading => return Err(error),
-        };
-        // The session is closing. Wait for the outstanding replies, send a goodbye, and let the broker close the
-        // stream.
-        let settled = async {
-            tokio::select! {
-                () = pending.settled() => {}
-                _ = &mut reading => return,
-            }
-            if writer.close().await {
-                reading.await;
-            }
-        };
-        let _ = Box::pin(tokio::time::timeout(CLOSE_TIMEOUT, settled)).await;
-        Ok(())
+        async move {
+            let mut writer = tokio::select! {
+                writer = session.requests.writing.run(writing) => writer?,
+                error = &mut reading => return Err(error),
+                () = stalled_close(session, pending), if T::Outlet::IS_UNBUFFERED => return Ok(()),
+            };
+            // The session is closing. Wait for the outstanding replies, send a goodbye, and let the broker close the
+            // stream.
+            let settled = async {
+                tokio::select! {
+                    () = pending.settled() => {}
+                    _ = &mut reading => return,
+                    never = writer.outlet.linger() => match never {},
+                }
+                if writer.outlet.close().await {
+                    reading.await;
+                }
+            };
+            let _ = Box::pin(tokio::time::timeout(CLOSE_TIMEOUT, settled)).await;
+            Ok(())
+        }
     }
 
     pub(crate) fn max_requests(&self) -> usize {
@@ -199,46 +174,18 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
     }
 }
 
-async fn exchange_hellos<S: AsyncRead + AsyncWrite + Unpin>(
-    stream: &mut S,
-    frames: &mut FrameReader,
-    options: &Options,
-    invitation: Option<&str>,
-) -> Result<(ServerHello, Option<ReplicaHello>), ClientError> {
-    let mut out = BytesMut::new();
-    let hello = ClientHello {
-        versions: wire::CLIENT_VERSIONS,
-        slow_subscriber: options.slow_subscriber,
-        software: ShortText::clip(&*options.software),
-        invitation: invitation.map(|line| Bytes::copy_from_slice(line.trim().as_bytes())),
-    };
-    ClientFrame::Hello(hello).encode(&mut out).map_err(ClientError::Unsendable)?;
-    stream.write_all(&out).await.map_err(connection_lost)?;
-    stream.flush().await.map_err(connection_lost)?;
+/// Waits until a closing session has had no reply for [`CLOSE_TIMEOUT`], for example because the broker's disk is full.
+async fn stalled_close(session: &SessionState, pending: &InFlight) {
+    session.requests.closing().await;
     loop {
-        if let Some(frame) = frames.next_frame().map_err(ClientError::protocol)? {
-            let kind = frame.kind;
-            return match ServerFrame::decode(frame.clone()).map_err(ClientError::protocol)? {
-                ServerFrame::Hello(hello) => Ok((hello, ReplicaHello::decode(&frame).map_err(ClientError::protocol)?)),
-                ServerFrame::HelloRefused(refused) => Err(ClientError::HelloRefused(wire::explain_old_broker(refused))),
-                ServerFrame::Goodbye(goodbye) => {
-                    Err(ClientError::disconnected(format!("the broker closed the connection: {goodbye}")))
-                }
-                _ => Err(ClientError::protocol(format!("a {kind} frame before the hello"))),
-            };
+        let progress = pending.lock().progress();
+        Box::pin(tokio::time::sleep(CLOSE_TIMEOUT)).await; // sleep: the time limit of a close
+        if pending.lock().progress() == progress {
+            return;
         }
-        let count = stream.read(frames.room(MIN_READ_BYTES)).await.map_err(connection_lost)?;
-        if count == 0 {
-            return Err(ClientError::disconnected("the broker closed the connection during the handshake"));
-        }
-        frames.filled(count);
     }
 }
 
 fn closed_by_broker() -> ClientError {
     ClientError::disconnected("the broker closed the connection")
-}
-
-fn connection_lost(error: std::io::Error) -> ClientError {
-    ClientError::disconnected(format!("lost the connection to the broker: {error}"))
 }

@@ -1,47 +1,33 @@
-//! Reads a connection's frames and dispatches them.
+//! Dispatches the frames that a connection receives.
 
 use super::handles::HandleTable;
 use super::in_flight::InFlight;
-use super::request::Waiter;
-use super::task::SessionState;
-use super::{closed_by_broker, connection_lost};
+use super::request::{Waiter, reply_in};
+use super::task::{SessionState, on_reply};
 use crate::consume::attached::Received;
 use crate::consume::inbox::{Arrival, Inbox};
 use crate::consumer::PublishTime;
-use crate::in_process::{BrokerQueue, SharedDelivery, into_delivery};
+use crate::in_process::{SharedDelivery, Taken, into_delivery, unshare};
 use crate::memory::Untaken;
 use crate::publish::receipts::Ticket;
-use crate::{ClientError, Delivery, IdleTimeout};
+use crate::{ClientError, Delivery};
 use enroute_filter::{Event, Limits};
 use enroute_types::{BrokerId, EventId, MatchedSubscriptions, Receipt, Refusal, Reply, RequestId};
 use enroute_wire::{FrameReader, HandleDelivery, NOTIFICATION, Names, ServerFrame, Traffic, decode_age};
-use std::future::poll_fn;
-use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::io::{AsyncRead, AsyncReadExt, ReadHalf};
-
-/// The bounds of the read size. It starts small, because a process may have thousands of idle sessions, and doubles
-/// whenever a read fills the buffer.
-pub(super) const MIN_READ_BYTES: usize = 4 << 10;
-const MAX_READ_BYTES: usize = 64 << 10;
-/// While reads have at least this size, deliveries are batched across reads, up to the maximum number.
-const LARGE_READ_BYTES: usize = MAX_READ_BYTES / 8;
-const MAX_BATCHED_DELIVERIES: usize = 1_024;
+use std::sync::Arc;
 
 /// The receiving half of a connection.
-pub(super) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     pub(super) broker: BrokerId,
-    pub(super) frames: FrameReader,
-    pub(super) names: Names,
-    pub(super) handles: HandleTable,
-    pub(super) limits: &'a Limits,
+    handles: HandleTable,
     pub(super) session: &'a SessionState,
-    pub(super) pending: &'a InFlight,
+    pub(super) pending: &'a Arc<InFlight>,
 }
 
 /// Received items that are passed on together.
 #[derive(Default)]
-struct ReadBatch {
-    deliveries: Vec<Arrival>,
+pub(super) struct ReadBatch {
+    pub(super) deliveries: Vec<Arrival>,
     /// The time of the event whose delivery is the next frame.
     announced: Option<(EventId, PublishTime)>,
     /// The tickets that one frame of receipts resolves, each with its index in the frame.
@@ -84,88 +70,32 @@ pub(crate) fn dispatch_durable(
     Ok(())
 }
 
-fn credit_exceeded() -> ClientError {
-    ClientError::protocol("more events than the client has granted credit for")
-}
+impl<'a> Reader<'a> {
+    pub(super) fn new(broker: BrokerId, session: &'a SessionState, pending: &'a Arc<InFlight>) -> Reader<'a> {
+        Reader { broker, handles: HandleTable::default(), session, pending }
+    }
 
-impl Reader<'_> {
-    /// Dispatches frames until the stream ends, fails or times out.
-    pub(super) async fn read<S: AsyncRead>(
-        mut self,
-        mut reader: ReadHalf<S>,
-        mut idle: IdleTimeout,
-
-        on_reply: &mut impl FnMut(Waiter, ServerFrame),
-    ) -> ClientError {
-        let mut batch = ReadBatch::default();
-        let reads = AtomicU64::new(0);
-        let mut chunk = MIN_READ_BYTES;
-        let mut last_read = Ok(0);
-        loop {
-            let taken = last_read.and_then(|count| self.dispatch_frames(&mut batch, on_reply).map(|()| count));
-            // After a large read, more data is probably ready, and batching it wakes the application's thread only
-            // once. Without cooperative budget the task would yield at the `select!`, and could be dropped with the
-            // batch.
-            let batches = matches!(taken, Ok(LARGE_READ_BYTES..))
-                && (1..MAX_BATCHED_DELIVERIES).contains(&batch.deliveries.len())
-                && tokio::task::coop::has_budget_remaining();
-            if !batches && !self.session.inbox.push(&mut batch.deliveries) {
-                return credit_exceeded();
-            }
-            if let Err(error) = taken {
-                return error;
-            }
-            let room = self.frames.room(chunk);
-            let most = room.len();
-            last_read = tokio::select! {
-                biased;
-                read = reader.read(room) => match read {
-                    Ok(0) => Err(closed_by_broker()),
-                    read => read.map_err(connection_lost),
-                },
-                () = std::future::ready(()), if batches => Ok(0),
-                () = idle.expired(&reads) => {
-                    Err(ClientError::disconnected("the connection timed out: no heartbeat from the broker"))
-                }
-            };
-            if let Ok(count @ 1..) = last_read {
-                if count == most {
-                    chunk = (2 * chunk).min(MAX_READ_BYTES);
-                }
-                self.frames.filled(count);
-                reads.fetch_add(1, Ordering::Relaxed);
-            }
+    /// Passes the deliveries of a batch to the application.
+    pub(super) fn flush(&self, batch: &mut ReadBatch) -> Result<(), ClientError> {
+        match self.session.inbox.push(&mut batch.deliveries) {
+            true => Ok(()),
+            false => Err(ClientError::protocol("more events than the client has granted credit for")),
         }
     }
 
-    /// Dispatches the output of a broker in this process until the connection ends. It keeps no buffer while it waits.
-    pub(super) async fn read_queue(
-        mut self,
-        queue: Box<dyn BrokerQueue>,
-        on_reply: &mut impl FnMut(Waiter, ServerFrame),
-    ) -> ClientError {
-        loop {
-            self.frames = FrameReader::new(Traffic::ToClient);
-            tokio::task::coop::consume_budget().await;
-            let Some((frames, deliveries)) = poll_fn(|context| queue.poll_take(context)).await else {
-                return closed_by_broker();
-            };
-            self.frames = FrameReader::with_bytes(Traffic::ToClient, frames);
-            if let Err(error) = self.dispatch_shared(deliveries, on_reply) {
-                return error;
-            }
+    /// Dispatches the output of a broker in this process.
+    pub(super) fn dispatch_taken(&mut self, taken: Taken) -> Result<(), ClientError> {
+        let mut batch = ReadBatch { deliveries: Vec::with_capacity(taken.deliveries.len()), ..ReadBatch::default() };
+        let limits = Limits::default();
+        for mut frame in taken.frames {
+            unshare(&mut frame);
+            self.dispatch(frame, &limits, &mut batch)?;
         }
-    }
-
-    /// Dispatches all complete frames, and then these deliveries.
-    fn dispatch_shared(
-        &mut self,
-        deliveries: Vec<SharedDelivery>,
-        on_reply: &mut impl FnMut(Waiter, ServerFrame),
-    ) -> Result<(), ClientError> {
-        let mut batch = ReadBatch { deliveries: Vec::with_capacity(deliveries.len()), ..ReadBatch::default() };
-        self.dispatch_frames(&mut batch, on_reply)?;
-        for SharedDelivery { event, subscriptions, .. } in deliveries {
+        if !taken.definitions.is_empty() {
+            let mut frames = FrameReader::with_bytes(Traffic::ToClient, taken.definitions);
+            self.dispatch_frames(&mut frames, &mut Names::default(), &limits, &mut batch)?;
+        }
+        for SharedDelivery { event, subscriptions, .. } in taken.deliveries {
             let names = match subscriptions {
                 MatchedSubscriptions::Names(names) => names,
                 MatchedSubscriptions::Handles(handles) => {
@@ -174,7 +104,7 @@ impl Reader<'_> {
             };
             batch.deliveries.push(into_delivery(event, names));
         }
-        self.session.inbox.push(&mut batch.deliveries).then_some(()).ok_or_else(credit_exceeded)
+        self.flush(&mut batch)
     }
 
     /// Resolves the receipts of consecutive publications.
@@ -184,7 +114,6 @@ impl Reader<'_> {
         count: u32,
         receipt: Receipt,
         tickets: &mut Vec<(Ticket, u32)>,
-        on_reply: &mut impl FnMut(Waiter, ServerFrame),
     ) -> Result<(), ClientError> {
         let nth = |place: u32| {
             let id = EventId { sequence: receipt.id.sequence.wrapping_add(place.into()), ..receipt.id };
@@ -194,7 +123,9 @@ impl Reader<'_> {
             let place = (request.0 - first.0) as u32;
             match waiter {
                 Waiter::Publish { ticket, .. } => tickets.push((ticket, place)),
-                waiter => on_reply(waiter, ServerFrame::Reply { request, reply: Reply::Published(nth(place)) }),
+                waiter => {
+                    on_reply(waiter, ServerFrame::Reply { request, reply: Reply::Published(nth(place)) }, self.session)
+                }
             }
         });
         self.session.requests.answer(tickets.drain(..).map(|(ticket, place)| (ticket, Ok(nth(place)))));
@@ -202,16 +133,18 @@ impl Reader<'_> {
     }
 
     /// Dispatches all complete frames. Deliveries are only added to `batch`.
-    fn dispatch_frames(
+    pub(super) fn dispatch_frames(
         &mut self,
+        frames: &mut FrameReader,
+        names: &mut Names,
+        limits: &Limits,
         batch: &mut ReadBatch,
-        on_reply: &mut impl FnMut(Waiter, ServerFrame),
     ) -> Result<(), ClientError> {
         let mut now = None;
-        while let Some(frame) = self.frames.next_frame().map_err(ClientError::protocol)? {
+        while let Some(frame) = frames.next_frame().map_err(ClientError::protocol)? {
             if let Some(frame) = HandleDelivery::decode(&frame).map_err(ClientError::protocol)? {
                 if let Some(delivery) = self.handles.resolve(frame, || self.pending.lock().next().0)? {
-                    batch.add(validate(delivery, self.limits)?);
+                    batch.add(validate(delivery, limits)?);
                 }
                 continue;
             }
@@ -219,55 +152,59 @@ impl Reader<'_> {
                 batch.announced = Some((id, now.get_or_insert_with(PublishTime::now).earlier_by(age)));
                 continue;
             }
-            match ServerFrame::decode_sharing(frame, &mut self.names).map_err(ClientError::protocol)? {
-                ServerFrame::Delivery(delivery) => {
-                    batch.add(validate(delivery, self.limits)?);
-                    while let Some(delivery) = self.frames.next_delivery(&self.names) {
-                        let delivery = validate(delivery, self.limits)?;
-                        batch.deliveries.push(Arrival { delivery, published: None, is_durable: false });
-                    }
+            let frame = ServerFrame::decode_sharing(frame, names).map_err(ClientError::protocol)?;
+            let may_begin_run = matches!(frame, ServerFrame::Delivery(_));
+            self.dispatch(frame, limits, batch)?;
+            while may_begin_run && let Some(delivery) = frames.next_delivery(names) {
+                let delivery = validate(delivery, limits)?;
+                batch.deliveries.push(Arrival { delivery, published: None, is_durable: false });
+            }
+        }
+        Ok(())
+    }
+
+    fn dispatch(&self, frame: ServerFrame, limits: &Limits, batch: &mut ReadBatch) -> Result<(), ClientError> {
+        match frame {
+            ServerFrame::Delivery(delivery) => batch.add(validate(delivery, limits)?),
+            ServerFrame::Receipts { first, count, receipt } => {
+                self.on_receipts(first, count, receipt, &mut batch.tickets)?;
+            }
+            frame @ (ServerFrame::Reply { request: NOTIFICATION, .. }
+            | ServerFrame::Status { request: NOTIFICATION, .. }) => match reply_in(frame) {
+                Ok(Reply::SessionNotice(notice)) => self.session.inbox.sessions.on_notice(notice),
+                Ok(Reply::SourceComplete(source)) => self.session.gaps.end_delay(source),
+                Ok(Reply::Bookmark { name, ids, covered }) => self.session.inbox.durable.bookmark(&name, &ids, covered),
+                _ => {}
+            },
+            frame @ (ServerFrame::Reply { request, .. } | ServerFrame::Status { request, .. }) => {
+                let mut answered = None;
+                self.pending.answered(request, 1, |_, waiter| answered = Some(waiter))?;
+                if let Some(waiter) = answered {
+                    on_reply(waiter, frame, self.session);
                 }
-                ServerFrame::Receipts { first, count, receipt } => {
-                    self.on_receipts(first, count, receipt, &mut batch.tickets, on_reply)?;
-                }
-                ServerFrame::Status { request: NOTIFICATION, json } => match enroute_wire::decode_reply(&json) {
-                    Ok(Reply::SessionNotice(notice)) => self.session.inbox.sessions.on_notice(notice),
-                    Ok(Reply::SourceComplete(source)) => self.session.gaps.end_delay(source),
-                    Ok(Reply::Bookmark { name, ids, covered }) => {
-                        self.session.inbox.durable.bookmark(&name, &ids, covered)
-                    }
-                    _ => {}
-                },
-                frame @ (ServerFrame::Reply { request, .. } | ServerFrame::Status { request, .. }) => {
-                    let mut answered = None;
-                    self.pending.answered(request, 1, |_, waiter| answered = Some(waiter))?;
-                    if let Some(waiter) = answered {
-                        on_reply(waiter, frame);
-                    }
-                }
-                ServerFrame::Lost { events } => self.session.on_lost(events),
-                ServerFrame::Gap(gap) => self.session.on_gap(gap),
-                frame @ ServerFrame::DurableDelivery { .. } => {
-                    dispatch_durable(frame, self.broker, self.limits, &self.session.inbox, None)?;
-                }
-                ServerFrame::Answer { to, event } if event.is_empty() => self.session.inbox.replies.end(to),
-                ServerFrame::Answer { to, event } => {
-                    let event = Event::from_bytes(event, self.limits).map_err(ClientError::protocol)?;
-                    self.session.inbox.replies.answer(to, event);
-                }
-                ServerFrame::CaughtUp(name) => self.session.inbox.durable.caught_up(&name),
-                ServerFrame::TakenOver(name) => {
-                    self.session.requests.active.remove_consumer(&name);
-                    self.session.inbox.durable.end(&name, Refusal::TakenOver { name: name.clone() }.into());
-                }
-                ServerFrame::Judged { name, left, again } => self.session.on_access_change(name, left, again),
-                ServerFrame::KeepAlive => {}
-                ServerFrame::Goodbye(goodbye) => {
-                    return Err(ClientError::disconnected(format!("the broker closed the connection: {goodbye}")));
-                }
-                ServerFrame::Hello(_) | ServerFrame::HelloRefused(_) => {
-                    return Err(ClientError::protocol("a second hello"));
-                }
+            }
+            ServerFrame::Lost { events } => self.session.on_lost(events),
+            ServerFrame::Gap(gap) => self.session.on_gap(gap),
+            frame @ ServerFrame::DurableDelivery { .. } => {
+                dispatch_durable(frame, self.broker, limits, &self.session.inbox, None)?;
+            }
+            ServerFrame::Answer { to, event } if event.is_empty() => self.session.inbox.replies.end(to),
+            ServerFrame::Answer { to, event } => {
+                let event = Event::from_bytes(event, limits).map_err(ClientError::protocol)?;
+                self.session.inbox.replies.answer(to, event);
+            }
+            ServerFrame::CaughtUp(name) => self.session.inbox.durable.caught_up(&name),
+            ServerFrame::TakenOver(name) => {
+                self.session.requests.active.remove_consumer(&name);
+                self.session.inbox.durable.end(&name, Refusal::TakenOver { name: name.clone() }.into());
+            }
+            ServerFrame::Judged { name, left, again } => self.session.on_access_change(name, left, again),
+            ServerFrame::KeepAlive => {}
+            ServerFrame::Goodbye(goodbye) => {
+                return Err(ClientError::disconnected(format!("the broker closed the connection: {goodbye}")));
+            }
+            ServerFrame::Hello(_) | ServerFrame::HelloRefused(_) => {
+                return Err(ClientError::protocol("a second hello"));
             }
         }
         Ok(())

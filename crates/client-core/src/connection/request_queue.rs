@@ -82,8 +82,13 @@ struct State {
     receipts: Receipts,
     /// Whether no receipt was outstanding when the last publication was queued.
     was_idle: bool,
+    /// Whether the broker is in this process, and takes the events themselves instead of copies in a batch.
+    is_local: bool,
     /// Whether the last handle has been dropped.
     abandoned: bool,
+    /// Whether the application has asked for the end of the session, and the task that waits for that.
+    is_closing: bool,
+    closer: Option<Waker>,
     /// The reason why the session's task has ended.
     ended: Option<ClientError>,
 }
@@ -125,6 +130,10 @@ impl State {
 }
 
 impl RequestQueue {
+    pub(crate) fn set_local(&self) {
+        self.state.lock().is_local = true;
+    }
+
     /// Queues a request, waiting for capacity.
     pub(crate) async fn put(&self, request: Request) -> Result<(), ClientError> {
         self.put_with(request, || {}).await
@@ -188,7 +197,7 @@ impl RequestQueue {
             return ticket;
         }
         let bytes = event.as_bytes();
-        if is_plain_and_short(purpose, &event) && state.should_batch() {
+        if !state.is_local && is_plain_and_short(purpose, &event) && state.should_batch() {
             state.batch_for(bytes).push(ticket, bytes);
             state.weight += 1;
             drop(state);
@@ -311,8 +320,32 @@ impl RequestQueue {
         self.state.lock().receipts.drop_ticket(ticket);
     }
 
+    /// Records that the application wants the session to end after the queued requests.
+    pub(crate) fn begin_close(&self) {
+        let mut state = self.state.lock();
+        state.is_closing = true;
+        let closer = state.closer.take();
+        drop(state);
+        if let Some(closer) = closer {
+            closer.wake();
+        }
+    }
+
+    /// Waits for [`RequestQueue::begin_close`]. Only the session's task calls this.
+    pub(crate) fn closing(&self) -> impl Future<Output = ()> + Send {
+        poll_fn(|context| {
+            let mut state = self.state.lock();
+            if state.is_closing {
+                return Poll::Ready(());
+            }
+            state.closer.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
+            Poll::Pending
+        })
+    }
+
     /// Records that the last handle has been dropped.
     pub(crate) fn abandon(&self) {
+        self.begin_close();
         let mut state = self.state.lock();
         state.abandoned = true;
         let reader = state.reader.take();

@@ -5,7 +5,7 @@ use super::in_flight::{Abandoned, InFlight};
 use super::notices::Notices;
 use super::request::{Request, Waiter, reply_in};
 use super::request_queue::RequestQueue;
-use super::{Connection, Dialed};
+use super::{Connection, Transport};
 use crate::client::expect_receipt;
 use crate::consume::gaps::Gaps;
 use crate::consume::inbox::Inbox;
@@ -18,9 +18,9 @@ use enroute_wire::{RefusalCode, ServerFrame};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tracing::Instrument;
 
 /// The bounds of the exponential backoff between connection attempts. It is reset after a connection that was stable.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -52,7 +52,7 @@ pub(crate) struct SessionState {
 }
 
 impl SessionState {
-    fn connected_to<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(&self, connection: &Connection<S>) {
+    fn connected_to<T: Transport>(&self, connection: &Connection<T>) {
         self.status.send_modify(|status| {
             status.state = ConnectionState::Connected;
             status.broker_name = connection.broker_name();
@@ -172,25 +172,30 @@ impl Drop for SessionState {
     }
 }
 
-impl<C, F, S> SessionTask<C>
+impl<C, F, T> SessionTask<C>
 where
     C: FnMut(DialTarget) -> F + Send + 'static,
-    F: Future<Output = Result<Dialed<S>, ClientError>> + Send + 'static,
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    F: Future<Output = Result<T, ClientError>> + Send + 'static,
+    T: Transport,
 {
     pub(crate) fn new(brokers: Failover<C>, options: Options, session: SessionState) -> SessionTask<C> {
         SessionTask { brokers, options, session }
     }
 
-    /// Opens the first connection, and publishes its state to the handles.
-    pub(crate) async fn connect(&mut self) -> Result<Box<Connection<S>>, ClientError> {
+    /// Opens the first connection, publishes its state to the handles, and spawns the task.
+    pub(crate) async fn start(mut self) -> Result<(), ClientError> {
         let connection = self.brokers.connect(&self.options).await?;
         self.session.connected_to(&connection);
-        Ok(connection)
+        self.spawn(Some(connection));
+        Ok(())
+    }
+
+    pub(crate) fn spawn(self, connection: Option<Box<Connection<T>>>) {
+        tokio::spawn(self.run(connection).in_current_span());
     }
 
     /// Runs the session until it ends, starting with `connection` if there is one.
-    pub(crate) fn run(mut self, mut connection: Option<Box<Connection<S>>>) -> impl Future<Output = ()> {
+    fn run(mut self, mut connection: Option<Box<Connection<T>>>) -> impl Future<Output = ()> {
         // Delay even the first reconnect, so that the clients of a failed broker do not all return together.
         let mut wait = if connection.is_some() { INITIAL_RETRY_DELAY } else { Duration::ZERO };
         let mut max_wait = MAX_RETRY_DELAY;
@@ -231,12 +236,12 @@ where
     /// Runs one connection until it ends. Returns its error if the session should reconnect.
     async fn run_connection(
         &mut self,
-        connection: Box<Connection<S>>,
+        connection: Box<Connection<T>>,
         first: VecDeque<Request>,
     ) -> Result<(), ClientError> {
         let pending = Arc::new(InFlight::new(connection.max_requests(), first));
         let session = &self.session;
-        let result = connection.run(session, &pending, |waiter, frame| on_reply(waiter, frame, session)).await;
+        let result = connection.run(session, &pending).await;
         let error = result.as_ref().err().cloned();
         let error = error.unwrap_or_else(|| ClientError::disconnected("the session was closed"));
         tracing::debug!(%error, "connection of a session ended");
@@ -278,7 +283,7 @@ where
         lost: &ClientError,
         wait: &mut Duration,
         max_wait: Duration,
-    ) -> Option<Box<Connection<S>>> {
+    ) -> Option<Box<Connection<T>>> {
         let SessionTask { brokers, options, session } = self;
         let mut serving = std::pin::pin!(session.serve_offline(lost));
         let mut reported = None;
@@ -330,7 +335,7 @@ fn is_worth_reporting(error: &ClientError) -> bool {
 }
 
 /// Records the effect of a reply, and passes it to its waiter.
-fn on_reply(waiter: Waiter, frame: ServerFrame, session: &SessionState) {
+pub(super) fn on_reply(waiter: Waiter, frame: ServerFrame, session: &SessionState) {
     let SessionState { requests, notices, inbox, .. } = session;
     match (waiter, frame) {
         (Waiter::Command { command, answer }, frame) => {

@@ -58,6 +58,7 @@ pub(crate) struct State {
     has_others: bool,
     /// The task that waits for room in a narrow window, and the length of the mailbox at which it is woken.
     feeder: Option<(Waker, usize)>,
+    on_first_loss: Option<Box<dyn FnOnce() + Send>>,
 }
 
 impl Contents<Arrival, State> {
@@ -156,8 +157,16 @@ impl Inbox {
         deliveries.is_empty()
     }
 
+    pub(crate) fn on_first_loss(&self, call: Box<dyn FnOnce() + Send>) {
+        self.mailbox.lock().state.on_first_loss = Some(call);
+    }
+
     /// Reports a loss to every consumer that it may concern, because the broker does not name one.
     pub(crate) fn report(&self, loss: Loss) {
+        let call = self.mailbox.lock().state.on_first_loss.take();
+        if let Some(call) = call {
+            call();
+        }
         self.durable.report(loss);
         let streams: Vec<_> =
             self.mailbox.lock().state.streams.values().filter(|queue| queue.reports_losses).cloned().collect();

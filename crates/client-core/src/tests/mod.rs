@@ -499,6 +499,7 @@ async fn a_stream_that_ends_before_the_hello_is_answered_is_opened_again() {
 mod batches;
 mod durable;
 mod groups;
+mod in_process;
 mod offline;
 mod producers;
 mod shared;

@@ -11,7 +11,6 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) async fn log_losses(mut status: watch::Receiver<ConnectionStatus>, client: String) {
     let (mut dropped, mut gaps) = (0, 0);
     loop {
-        // The block keeps the copy of the status out of the task, which every subscriber has.
         (dropped, gaps) = {
             let has_news = |status: &ConnectionStatus| status.lost() > dropped || status.gaps() > gaps;
             let Ok(news) = status.wait_for(has_news).await.map(|status| status.clone()) else { return };

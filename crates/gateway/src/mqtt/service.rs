@@ -63,7 +63,9 @@ impl Service {
     pub(super) async fn client(&self, caller: &Caller, software: &str) -> Result<Client, ClientError> {
         let client = self.app.client(caller.behalf(), software, DELIVERY_WINDOW).await?;
         client.narrow_window();
-        spawn(log_losses(client.connection(), software.to_owned()));
+        let status = client.connection();
+        let software = software.to_owned();
+        client.on_first_loss(move || _ = spawn(log_losses(status, software)));
         Ok(client)
     }
 

@@ -208,13 +208,18 @@ async fn supervise(
     };
     tracing::info!("broker node stopping");
     tasks.tracker.close();
+    tasks.sessions.close();
     // The first link may come up while the broker is leaving.
     let has_left = tasks.halt.run_until_cancelled(tasks.closing.cancelled());
     let _ = tokio::time::timeout(shutdown_timeout / 2, has_left).await;
     // Links limit their own time for draining.
     tasks.open_links.close();
     tasks.open_links.wait().await;
-    if tokio::time::timeout(SHUTDOWN_TIMEOUT, tasks.tracker.wait()).await.is_err() {
+    let drained = async {
+        tasks.halt.run_until_cancelled(tasks.sessions.wait()).await;
+        tasks.tracker.wait().await;
+    };
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, drained).await.is_err() {
         tracing::warn!("some links or clients could not be drained before the shutdown timeout");
         tasks.halt.cancel();
         tasks.tracker.wait().await;

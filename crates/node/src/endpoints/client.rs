@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Semaphore;
 
-/// The state of a client that its task shares with the event loop.
+/// The state of a client that its connection shares with the event loop.
 pub(crate) struct ClientEntry {
     pub(crate) id: ClientId,
     pub(crate) outbox: Outbox,
@@ -26,6 +26,14 @@ impl ClientEntry {
         let status = Arc::new(Semaphore::new(1));
         let is_dismissed = AtomicBool::new(false);
         ClientEntry { id, outbox, peer_id, batch_sizer: BatchSizer::default(), software, status, is_dismissed }
+    }
+
+    pub(crate) fn span(&self) -> tracing::Span {
+        tracing::info_span!("client", id = self.id.0)
+    }
+
+    pub(crate) fn log_connection(&self) {
+        tracing::info!(peer_id = %self.peer_id, software = %self.software, "client connected");
     }
 
     /// Ends the connection because the client has lost a right. The events that it holds do not count as failed.

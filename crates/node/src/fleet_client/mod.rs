@@ -26,8 +26,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-/// The buffer size of the pipe to the broker.
-const PIPE_BYTES: usize = 16 << 10;
 /// Changes gather for this long.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
 /// Each time after this many reviews, the whole map is read and all sites are compared. That repairs a dropped message.
@@ -65,7 +63,7 @@ struct FleetClient<'a> {
 impl FleetClient<'_> {
     async fn run(context: &Arc<ClientContext>, renewals: &Renewals) -> Result<(), ClientError> {
         let options = Options { software: "follows sites".into(), ..Options::default() };
-        let client = clients::connect(context.clone(), Principal::Fleet, PIPE_BYTES, options).await?;
+        let client = clients::connect(context.clone(), Principal::Fleet, options).await?;
         let filter = Filter::parse(&format!("{FLEET} IS NULL AND topic.l1 = '{FLEET_LEVEL}'")).map_err(failed)?;
         client.execute(Command::FollowRetained).await?;
         client.advertise("sites", filter.clone()).await?;

@@ -66,7 +66,7 @@ impl Acceptors {
         accept(&context.tasks, clients, self.clients, move |context, connection, mut stream| {
             let principal = Principal::Peer(connection.peer.to_string(), None);
             let meter = ConnectionMeter::of(&mut stream);
-            Some(clients::serve(context, principal, stream.compat(), clients::Location::Remote(meter)))
+            Some(clients::serve(context, principal, stream.compat(), meter))
         });
     }
 }

@@ -44,8 +44,8 @@ enum Queue {
 }
 
 /// Keeps a queue registered. Dropping it records the queue's last drops, so that they outlive the connection.
-pub(crate) struct TrackedQueue<'a> {
-    tracker: &'a HealthTracker,
+pub(crate) struct TrackedQueue {
+    tracker: Arc<HealthTracker>,
     number: u64,
 }
 
@@ -115,18 +115,18 @@ impl HealthTracker {
         }
     }
 
-    pub(crate) fn track_client(&self, entry: &Arc<ClientEntry>) -> TrackedQueue<'_> {
+    pub(crate) fn track_client(self: &Arc<Self>, entry: &Arc<ClientEntry>) -> TrackedQueue {
         self.track(entry.id.0, Queue::Client(Arc::clone(entry)))
     }
 
-    pub(crate) fn track_link(&self, link: &Arc<Link>) -> TrackedQueue<'_> {
+    pub(crate) fn track_link(self: &Arc<Self>, link: &Arc<Link>) -> TrackedQueue {
         self.state.lock().old_brokers.forget(link.neighbour.broker);
         self.track(link.id.0, Queue::Link(Arc::clone(link)))
     }
 
-    fn track(&self, number: u64, queue: Queue) -> TrackedQueue<'_> {
+    fn track(self: &Arc<Self>, number: u64, queue: Queue) -> TrackedQueue {
         self.state.lock().queues.insert(number, (queue, 0));
-        TrackedQueue { tracker: self, number }
+        TrackedQueue { tracker: Arc::clone(self), number }
     }
 
     pub(crate) fn record_link_failure(&self, link: &Link, reason: &str) {
@@ -193,7 +193,7 @@ impl HealthTracker {
     }
 }
 
-impl Drop for TrackedQueue<'_> {
+impl Drop for TrackedQueue {
     fn drop(&mut self) {
         let mut state = self.tracker.state.lock();
         if let Some((queue, mut recorded)) = state.queues.remove(&self.number) {

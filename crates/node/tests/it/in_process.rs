@@ -1,6 +1,6 @@
 //! Nodes and clients in one process, connected without sockets.
 
-use crate::support::{client, event, filter, message, start, within};
+use crate::support::{assert_delivers, client, event, filter, message, start, within};
 use enroute_client::Builder;
 use enroute_node::{Interested, Multiaddr, Node};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -84,6 +84,21 @@ async fn embedded_subscribers_share_each_event_and_receive_bursts_in_order() {
             assert_eq!([one.subscriptions.concat(), other.subscriptions.concat()], ["a", "bc"]);
         }
     }
+}
+
+#[test]
+fn a_session_on_a_runtime_that_never_runs_holds_up_neither_events_nor_the_shutdown() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (running, blocked) = (runtime(), runtime());
+    let node = running.block_on(start(Node::builder()));
+    let idle = blocked.block_on(client(&node));
+    running.block_on(async {
+        let other = client(&node).await;
+        assert_delivers(&other, &other, 1).await;
+        tokio::time::pause();
+        node.shutdown().await;
+    });
+    assert!(blocked.block_on(within("the end", idle.publish(event(2)))).is_err());
 }
 
 /// A tracing subscriber that records events outside a span called "mine".

@@ -30,4 +30,5 @@ mod storage;
 mod stored_sessions;
 mod support;
 mod throttled;
+mod transports;
 mod wakes;

@@ -37,6 +37,7 @@ impl ClientAuthorizer {
                 return None;
             }
             keyed.owner = self.key_owner();
+            keyed.former_owner = None;
             // The core divides the part of only one owner among imports. A bridge with a user or a rule has its own.
             if let Some(import) = import_of(&keyed.key).filter(|_| keyed.owner.is_empty()) {
                 keyed.owner = format!("import {import}");

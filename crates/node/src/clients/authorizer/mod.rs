@@ -1,6 +1,6 @@
 //! Authorizes a client's requests before they reach the core.
 //!
-//! One task reads all requests of a client and owns its authorizer, so new rules take effect between two requests.
+//! One intake takes all requests of a client and owns its authorizer, so new rules take effect between two requests.
 //! Subscriptions that are no longer permitted are withdrawn through the same ordered channel that created them.
 
 mod commands;
@@ -114,7 +114,8 @@ impl ClientAuthorizer {
         if self.context.local.strands(event) {
             self.stranded += 1;
             if 10_u64.pow(self.stranded.ilog10()) == self.stranded {
-                tracing::warn!(events = self.stranded, "{}", self.context.local.stranding_warning());
+                let warning = self.context.local.stranding_warning();
+                tracing::warn!(client = self.entry.id.0, events = self.stranded, "{warning}");
             }
         }
     }
@@ -140,7 +141,7 @@ impl ClientAuthorizer {
     /// Waits until [`ClientAuthorizer::recheck_subscriptions`] has work to do. This method is cancel safe.
     pub(crate) async fn changed(&mut self) {
         if self.is_rechecking() {
-            tokio::task::yield_now().await;
+            crate::tasks::yield_now().await;
             return;
         }
         self.rights.changed().await;

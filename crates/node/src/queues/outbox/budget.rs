@@ -168,7 +168,7 @@ impl Outbox {
     /// cannot be dropped, but the log has them for its next connection.
     pub(crate) fn reclaim_if_stalled(&self, now: Instant) {
         let mut state = self.state.lock();
-        let (untaken, untaken_bytes) = state.inbox.as_ref().map_or((0, 0), |(inbox, _)| inbox.untaken_by_replays());
+        let (untaken, untaken_bytes) = state.inbox.as_ref().map_or((0, 0), |inbox| inbox.untaken_by_replays());
         let delivered = state.delivered;
         let taken = delivered.saturating_sub(untaken as u64);
         let has_undroppable = state.undroppable_bytes() + untaken_bytes >= WINDOW_BYTES;

@@ -6,22 +6,16 @@ use crate::queues::backlog::Backlog;
 use crate::queues::frame_queue::CHUNK_BYTES;
 use enroute_client_core::in_process::DirectInbox;
 use enroute_wire::{Goodbye, ServerFrame, ShortText};
-use std::sync::Arc;
 use std::task::Waker;
-use tokio::sync::Semaphore;
 
 const MAX_DELIVERIES: usize = 4;
 /// The event of a durable delivery is copied, so a larger one is left to the session's task.
 const MAX_COPIED_BYTES: usize = 4 << 10;
 
-/// The session's inbox, and the window for its unanswered requests.
-pub(crate) type Target = (DirectInbox, Arc<Semaphore>);
-
 /// Passes on a single receipt for which no task waits. Returns false if it has to be queued.
 pub(super) fn try_answer(state: &State, Receipts { first, count, receipt }: Receipts) -> bool {
     let is_next = count == 1 && state.writer.is_some() && state.replies.len() == 0;
-    let answered = state.inbox.as_ref().filter(|(inbox, _)| is_next && inbox.push_receipt(first, receipt));
-    answered.map(|(_, window)| window.add_permits(1)).is_some()
+    is_next && state.inbox.as_ref().is_some_and(|inbox| inbox.push_receipt(first, receipt))
 }
 
 /// Returns false if the session's task has to be woken. The caller holds the outbox's lock, so that task cannot take
@@ -32,14 +26,14 @@ pub(super) fn try_deliver(state: &mut State) -> bool {
     }
     let shared = state.take_shared(0);
     let is_passed = pass_durable(state, |_| true);
-    state.inbox.as_ref().expect("direct delivery is possible").0.push(shared);
+    state.inbox.as_ref().expect("direct delivery is possible").push(shared);
     is_passed
 }
 
 /// Precedes a take by the session's task. It finds the room in the inbox, and passes on the next shareable
 /// deliveries, so that all their recipients share one copy of each event.
 pub(super) fn prepare_take(state: &mut State, task: &Waker) {
-    let Some((inbox, _)) = &state.inbox else { return };
+    let Some(inbox) = &state.inbox else { return };
     // The deliveries that have credit precede a goodbye.
     state.room = if state.deliveries.finished { usize::MAX } else { inbox.room(Some(task)) };
     pass_durable(state, ReplyQueue::is_at_shareable_delivery);
@@ -47,7 +41,7 @@ pub(super) fn prepare_take(state: &mut State, task: &Waker) {
 
 /// Passes on the oldest replies while they are durable deliveries and `is_next` holds. Returns false after an error.
 fn pass_durable(state: &mut State, is_next: fn(&ReplyQueue) -> bool) -> bool {
-    let Some((inbox, _)) = &state.inbox else { return false };
+    let Some(inbox) = &state.inbox else { return false };
     while is_next(&state.replies)
         && let Some(QueuedFrame { frame, untaken, .. }) = state.replies.pop_delivery()
     {
@@ -83,5 +77,5 @@ fn is_possible(state: &State) -> bool {
         && shared.bytes() <= CHUNK_BYTES
         && shared.iter().all(DirectInbox::accepts)
         && state.replies.frames().all(is_short_delivery)
-        && (shared.is_empty() || state.inbox.as_ref().is_some_and(|(inbox, _)| inbox.room(None) > 0))
+        && (shared.is_empty() || state.inbox.as_ref().is_some_and(|inbox| inbox.room(None) > 0))
 }

@@ -17,7 +17,7 @@ use budget::{GUARANTEED_BYTES, Stall};
 use bytes::Bytes;
 use definitions::PendingDefinitions;
 use enroute_client_core::SlowSubscriber;
-use enroute_client_core::in_process::{SharedDelivery, SharedEvent};
+use enroute_client_core::in_process::{DirectInbox, SharedDelivery, SharedEvent};
 use enroute_client_core::memory::Untaken;
 use enroute_filter::{Event, Limits};
 use enroute_types::{Delivery, EventId, Handles, MatchedSubscriptions, Reply, RequestId};
@@ -82,7 +82,7 @@ struct State {
     /// Present while the writer waits, and has passed on everything that it took.
     writer: Option<Waker>,
     /// The inbox of a session in this process. Such a session is its own writer.
-    inbox: Option<direct::Target>,
+    inbox: Option<DirectInbox>,
 }
 
 /// The counters of an [`Outbox`].
@@ -274,7 +274,7 @@ impl Outbox {
     }
 
     /// Sets or removes the inbox of a session in this process.
-    pub(crate) fn set_inbox(&self, inbox: Option<direct::Target>) {
+    pub(crate) fn set_inbox(&self, inbox: Option<DirectInbox>) {
         self.state.lock().inbox = inbox;
     }
 
@@ -525,7 +525,7 @@ impl State {
     }
 
     fn is_narrow(&self) -> bool {
-        self.inbox.as_ref().is_some_and(|(inbox, _)| inbox.is_narrow())
+        self.inbox.as_ref().is_some_and(|inbox| inbox.is_narrow())
     }
 
     /// Queues a notice about a source. It stays behind the deliveries that wait for a narrow window.
@@ -652,7 +652,7 @@ impl State {
         if batch.is_empty()
             && let Some(goodbye) = self.goodbye.take()
         {
-            ServerFrame::Goodbye(goodbye).encode(&mut batch.replies)?;
+            batch.add(ServerFrame::Goodbye(goodbye), self.inbox.is_some())?;
         }
         Ok((!batch.is_empty()).then_some(batch))
     }

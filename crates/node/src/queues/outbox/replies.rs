@@ -9,6 +9,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 /// A write takes no further replies once it has this size.
 const MAX_WRITE_BYTES: usize = 64 << 10;
+/// The same limit for frames that are not encoded.
+const MAX_TYPED_FRAMES: usize = 256;
 /// The capacity of a queue that has grown only once.
 const FEW_FRAMES: usize = 4;
 
@@ -102,14 +104,15 @@ impl ReplyQueue {
         self.event_bytes
     }
 
-    /// Encodes one write's worth of frames into a batch. Returns the number of durable deliveries among them.
-    /// For a client in this process, it stops at a shareable delivery, which needs no encoding.
+    /// Adds one write's worth of frames to a batch. Returns the number of durable deliveries among them.
+    /// For a client in this process, it stops at a shareable delivery, which goes straight to the inbox.
     ///
     /// # Errors
     /// A frame cannot be encoded. It is discarded.
     pub(super) fn take(&mut self, batch: &mut WriteBatch, is_in_process: bool) -> Result<u64, WireError> {
         let mut deliveries = 0;
         while batch.replies.len() < MAX_WRITE_BYTES
+            && batch.frames.len() < MAX_TYPED_FRAMES
             && !(is_in_process && self.is_at_shareable_delivery())
             && let Some(QueuedFrame { frame, .. }) = self.waiting.pop_front()
         {
@@ -125,7 +128,7 @@ impl ReplyQueue {
                 | ServerFrame::Judged { .. } => {}
                 _ => batch.answered += 1,
             }
-            frame.encode(&mut batch.replies)?;
+            batch.add(frame, is_in_process)?;
         }
         if deliveries > 0 {
             self.shrink_if_empty();

@@ -4,12 +4,14 @@ use crate::queues::shared_queue::encode_shared;
 use bytes::BytesMut;
 use enroute_client_core::consumer::PublishTime;
 use enroute_client_core::in_process::SharedDelivery;
-use enroute_wire::{WireError, encode_age, encode_unknown_age};
+use enroute_wire::{ServerFrame, WireError, encode_age, encode_unknown_age};
 
 /// The next write to a client.
 #[derive(Debug, Default)]
 pub(crate) struct WriteBatch {
-    /// Replies, or the goodbye.
+    /// The replies or the goodbye for a client in this process.
+    pub(crate) frames: Vec<ServerFrame>,
+    /// Those for any other client, followed by the definitions of handles.
     pub(crate) replies: BytesMut,
     /// The number of requests that these replies answer.
     pub(crate) answered: usize,
@@ -19,8 +21,16 @@ pub(crate) struct WriteBatch {
 }
 
 impl WriteBatch {
+    pub(super) fn add(&mut self, frame: ServerFrame, is_in_process: bool) -> Result<(), WireError> {
+        if !is_in_process {
+            return frame.encode(&mut self.replies);
+        }
+        self.frames.push(frame);
+        Ok(())
+    }
+
     pub(super) fn is_empty(&self) -> bool {
-        self.replies.is_empty() && self.deliveries.is_empty() && self.shared.is_empty()
+        self.frames.is_empty() && self.replies.is_empty() && self.deliveries.is_empty() && self.shared.is_empty()
     }
 
     pub(super) fn encode_shared(mut self) -> Result<WriteBatch, WireError> {
