@@ -25,13 +25,13 @@ async function traceEvent() {
   // The subscriptions of a test would crowd out the user's near misses.
   trying?.abort();
   const turn = ++traceNumber;
+  setText(byId("goes"), "Waiting for the broker…");
+  for (const list of ["hints", "wanting", "others"]) byId(list).replaceChildren();
   const answer = await ask("v1/trace?" + query).catch((problem) => problem);
   if (turn !== traceNumber) return;
   byId("hints").replaceChildren(...(answer.hints ?? []).map((hint) => html("p", { class: "small" }, hint.message)));
   if (!answer.brokers) {
     setText(byId("goes"), sentencesOf(answer));
-    byId("wanting").replaceChildren();
-    byId("others").replaceChildren();
     byId("others").parentElement.hidden = true;
     return drawWays([]);
   }

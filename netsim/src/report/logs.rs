@@ -3,7 +3,7 @@
 //! The growth counts everything that a broker stores from the first publication on, at the size that a real log gives
 //! it. Like the rate of a link, it is divided by the [period](super::period) of the workload.
 
-use super::print::MAX_ROWS;
+use super::print::{MAX_ROWS, Table};
 use super::usage::{Basis, HOURS_PER_MONTH};
 use super::usage_table::size;
 use crate::world::storage::retention::{Retention, SEGMENTS_PER_LIMIT};
@@ -83,22 +83,15 @@ fn seconds_held(limit: u64, bytes_per_second: f64, is_leaf: bool) -> Option<u64>
     (bytes_per_second > 0.0).then(|| (room as f64 / bytes_per_second) as u64)
 }
 
-/// A table with its heading.
-pub(super) struct LogTable {
-    pub(super) heading: &'static str,
-    pub(super) head: Vec<&'static str>,
-    pub(super) rows: Vec<Vec<String>>,
-}
-
 impl Report {
     /// The tables of the hubs and of the sites, each with the logs first that fill soonest.
-    pub(super) fn log_tables(&self) -> impl Iterator<Item = LogTable> {
+    pub(super) fn log_tables(&self) -> impl Iterator<Item = Table> {
         let hubs = self.log_table(false, "logs of the hubs, from the first publication on", ["hub", "history held"]);
         let sites = self.log_table(true, "logs of the sites, from the first publication on", ["site", "outage held"]);
         [hubs, sites].into_iter().filter(|table| !table.rows.is_empty())
     }
 
-    fn log_table(&self, leaf: bool, heading: &'static str, [role, held]: [&'static str; 2]) -> LogTable {
+    fn log_table(&self, leaf: bool, heading: &'static str, [role, held]: [&'static str; 2]) -> Table {
         type Column = (&'static str, fn(&LogLine) -> Option<String>);
         let columns: [Column; 5] = [
             (role, |it| Some(it.broker.clone())),
@@ -115,7 +108,7 @@ impl Report {
         if lines.len() > MAX_ROWS {
             rows.push(vec!["…".to_owned(); columns.len()]);
         }
-        LogTable { heading, head: columns.iter().map(|(title, _)| *title).collect(), rows }
+        Table { heading, head: columns.iter().map(|(title, _)| *title).collect(), rows }
     }
 }
 

@@ -146,6 +146,8 @@ pub struct Moment {
 pub struct LinkLine {
     /// The names of its ends.
     pub ends: [String; 2],
+    /// Whether the first end is a leaf of the second.
+    pub uplink: bool,
     /// The one-way delay in microseconds.
     pub delay_us: u64,
     /// Bytes per second, if limited.
@@ -278,6 +280,7 @@ impl Report {
         });
         let links = listed_links(world).map(|(link, edge)| LinkLine {
             ends: edge.hosts.map(broker),
+            uplink: edge.uplink,
             delay_us: edge.delay,
             bandwidth: edge.bandwidth,
             tally: world.metrics.links[link],

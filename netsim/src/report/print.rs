@@ -5,6 +5,15 @@ use std::fmt;
 
 /// The most rows per table. The JSON report has all.
 pub(super) const MAX_ROWS: usize = 40;
+/// From this latency on, the unit is the second.
+const LONG_DELAY_US: u64 = 100_000_000;
+
+/// A table with its heading.
+pub(super) struct Table {
+    pub(super) heading: &'static str,
+    pub(super) head: Vec<&'static str>,
+    pub(super) rows: Vec<Vec<String>>,
+}
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -24,9 +33,9 @@ impl fmt::Display for Report {
         self.write_incidents(f)?;
         self.write_links(f)?;
         self.write_usage(f)?;
-        for logs in self.log_tables() {
-            writeln!(f, "\n{}", logs.heading)?;
-            table(f, &logs.head, &logs.rows)?;
+        for Table { heading, head, rows } in self.site_table().into_iter().chain(self.log_tables()) {
+            writeln!(f, "\n{heading}")?;
+            table(f, &head, &rows)?;
         }
         self.write_control(f)?;
         self.write_tables(f)?;
@@ -81,8 +90,9 @@ impl Report {
         table(f, &head, &lines)?;
         let Delays { deliveries, p50_us, p90_us, p99_us, max_us, .. } = self.delays;
         if deliveries > 0 {
-            let [p50, p90, p99, max] = [p50_us, p90_us, p99_us, max_us].map(milliseconds);
-            writeln!(f, "  latency of {deliveries} deliveries: p50 {p50}, p90 {p90}, p99 {p99}, max {max} ms")?;
+            let (unit, unit_us) = if max_us < LONG_DELAY_US { ("ms", 1e3) } else { ("s", 1e6) };
+            let [p50, p90, p99, max] = [p50_us, p90_us, p99_us, max_us].map(|it| format!("{:.1}", it as f64 / unit_us));
+            writeln!(f, "  latency of {deliveries} deliveries: p50 {p50}, p90 {p90}, p99 {p99}, max {max} {unit}")?;
         }
         Ok(())
     }

@@ -1,8 +1,9 @@
 //! The table with the [usage](super::usage) of the links.
 
-use super::print::MAX_ROWS;
+use super::print::{MAX_ROWS, Table};
 use super::usage::{Basis, LinkUsage};
 use crate::{LinkLine, Report};
+use std::collections::BTreeMap;
 
 impl Report {
     /// The links whose usage was measured.
@@ -69,6 +70,26 @@ impl Report {
         let first = if links.len() > MAX_ROWS { "fullest links" } else { "link" };
         let head = [first].into_iter().chain(columns.iter().map(|(title, _)| *title)).collect();
         (head, links.into_iter().take(MAX_ROWS).map(row).collect())
+    }
+
+    /// The month of each site, the largest first. There is no such table unless a site has several uplinks.
+    pub(super) fn site_table(&self) -> Option<Table> {
+        let mut sites: BTreeMap<&str, Vec<[u64; 2]>> = BTreeMap::new();
+        for (line, usage) in self.link_usage().filter(|(line, _)| line.uplink) {
+            let month = usage.month_bytes.map(|bytes| [bytes, usage.month_bytes_with_headers.unwrap_or(0)]);
+            sites.entry(&line.ends[0]).or_default().extend(month);
+        }
+        sites.values().find(|uplinks| uplinks.len() > 1)?;
+        let total = |uplinks: &[[u64; 2]]| [0, 1].map(|column| uplinks.iter().map(|it| it[column]).sum::<u64>());
+        let mut totals = Vec::from_iter(sites.iter().map(|(site, uplinks)| (*site, total(uplinks))));
+        totals.sort_by_key(|(_, month)| std::cmp::Reverse(*month));
+        let mut head = vec![if totals.len() > MAX_ROWS { "busiest sites" } else { "site" }, "30 days"];
+        head.extend(totals.iter().any(|(_, month)| month[1] > 0).then_some("with TCP/IP"));
+        let row = |(site, month): &(&str, [u64; 2])| {
+            std::iter::once((*site).to_owned()).chain(month.map(size)).take(head.len()).collect()
+        };
+        let rows = totals.iter().take(MAX_ROWS).map(row).collect();
+        Some(Table { heading: "usage of each site, over all its uplinks", head, rows })
     }
 }
 

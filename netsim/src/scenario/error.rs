@@ -91,7 +91,7 @@ pub enum ScenarioError {
     #[error("{0}")]
     Event(String),
     /// A file of events cannot be read.
-    #[error("{}: line {line}: {reason}", path.display())]
+    #[error("{}: {}{reason}", path.display(), if *line == 0 { String::new() } else { format!("line {line}: ") })]
     Events {
         /// The file.
         path: PathBuf,

@@ -214,6 +214,10 @@ fn culprit<'a, T: DeserializeOwned>(step: &'a Written<'_>, message: &str) -> Opt
 /// # Errors
 /// [`ScenarioError::Read`].
 pub fn read_text(path: &Path) -> Result<String, ScenarioError> {
+    if path.is_dir() {
+        let hint = "this is a directory; `netsim import` turns that of a fleet into a scenario";
+        return Err(ScenarioError::Read(io::Error::other(hint)));
+    }
     let text = Decoder::default().decode_all(&std::fs::read(path).map_err(ScenarioError::Read)?);
     text.map_err(|error| ScenarioError::Read(io::Error::other(format!("{error}; save the file as UTF-8"))))
 }

@@ -12,6 +12,8 @@ use std::path::PathBuf;
 use std::sync::Once;
 use std::time::Duration;
 
+const LISTED_FIELDS: usize = 12;
+
 /// The parameters of [`crate::Step::Replay`].
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Playback {
@@ -79,10 +81,12 @@ impl Playback {
                 path: self.file.clone(),
                 line: *line,
                 reason: match event.get(attribute) {
-                    None => format!("the event has no attribute '{attribute}'"),
-                    Some(_) => {
-                        format!("'{attribute}' is neither a Unix time nor one with a zone: 2026-01-31T10:00:00Z")
-                    }
+                    None => lacks(event, attribute),
+                    value => format!(
+                        "'{attribute}' is {:?}, which is not a Unix time and has no known zone; write times like \
+                         2026-01-31T10:00:00Z",
+                        text_of(value).unwrap_or_default()
+                    ),
                 },
             };
             Ok((moment(event.get(attribute)).ok_or_else(missing)?, event))
@@ -155,6 +159,12 @@ fn topic_of(pattern: &str, event: &Event) -> Result<String, String> {
         true => Err(format!("the topic {topic:?} is empty or has a wildcard")),
         false => Ok(topic),
     }
+}
+
+/// Says that an event lacks a field, and lists the first ones that it has.
+pub(crate) fn lacks(event: &Event, field: &str) -> String {
+    let names = Vec::from_iter(event.attributes().take(LISTED_FIELDS).map(|(name, _)| format!("{name:?}")));
+    format!("the event has no field '{field}'; its fields include {}", names.join(", "))
 }
 
 /// The value of a field as a name, unless it is a time or absent.

@@ -109,8 +109,8 @@ impl World {
         self.converge(quiet, Some(bound))
     }
 
-    /// Like [`World::settle`]. The default limit counts from the last `later` step. Where links or CPUs are limited, it
-    /// also starts again with each new delivery or large control message, because a backlog that drains is no fault.
+    /// Like [`World::settle`]. The default limit counts from the last `later` step or flap. Where links or CPUs are
+    /// limited, it also starts again with each new delivery or large control message, because a backlog that drains is no fault.
     fn converge(&mut self, quiet: Duration, within: Option<Duration>) -> Result<Duration, Unsettled> {
         let (start, bound) = (self.now, within.unwrap_or(DEFAULT_SETTLE_TIMEOUT));
         let deadline = |world: &World| {

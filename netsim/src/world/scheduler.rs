@@ -87,7 +87,7 @@ pub(super) struct Scheduler {
     work: usize,
     /// The time of the last activity other than idle timers.
     pub(super) last_activity: Time,
-    /// The time of the last `later` step or end of a silence that has been scheduled.
+    /// The time of the last `later` step, flap or end of a silence that has been scheduled.
     pub(super) planned_until: Time,
     /// The operations of the queued [`SimEvent::Order`] events.
     pub(super) deferred: BTreeMap<u64, Order>,

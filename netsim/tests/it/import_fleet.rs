@@ -179,8 +179,28 @@ fn events_that_cannot_give_the_fleets_figures_are_refused() {
     assert!(refusal(directory.with_events("van,x\n")).contains("no events"));
     assert!(refusal(directory.with_events("van,topic\nvan-1,fuel/van-1\n")).contains("rights forbid all"));
     let short = FleetOptions { offline: "30m/40m".parse().ok(), ..directory.with_events("van,x\nvan-1,1\n") };
-    assert!(refusal(short).contains("too short for one period"));
+    assert!(refusal(short).contains("too short for two periods"));
+    let timed = |csv| FleetOptions { time: Some("at".into()), ..directory.with_events(csv) };
+    assert!(refusal(timed("van,at\nvan-1,5/1/2026 8:00\n")).contains("'at' is \"5/1/2026 8:00\", which"));
+    assert!(refusal(timed("van,at\nvan-1,46143.33\nvan-1,46143.34\n")).contains("span less than a second"));
+    assert!(refusal(timed("van,ts\nvan-1,1\n")).contains(r#"no field 'at'; its fields include "ts", "van""#));
     let some = directory.import(directory.with_events("van,topic\nvan-1,van-1/fuel\nvan-1,van-2/fuel\n")).unwrap();
     assert!(some.notes.concat().contains("forbid 1 of the 2 events"));
     assert_eq!(run(&some).total.received, 1);
+}
+
+#[test]
+fn events_may_end_during_an_outage_and_a_sites_month_covers_all_its_uplinks() {
+    let directory = Directory::new(2);
+    let rows = String::from_iter((0..79).map(|row| format!("van-1,{}\n", 1_800_000_000 + 300 * row)));
+    let events = directory.with_events(&format!("van,at\n{rows}"));
+    let options = FleetOptions { time: Some("at".into()), offline: "30m/40m".parse().ok(), ..events };
+    let report = run(&directory.import(options).unwrap());
+    assert!(report.is_good() && report.total.received == 79, "{report}");
+    let uplinks = Vec::from_iter(report.links.iter().filter(|link| link.uplink && link.ends[0] == "van-1"));
+    let month: u64 = uplinks.iter().map(|link| json!(link)["month_bytes"].as_u64().unwrap()).sum();
+    let text = report.to_string();
+    let sites = text.split_once("over all its uplinks").unwrap().1;
+    let row = sites.lines().find(|line| line.contains("van-1")).unwrap();
+    assert!(uplinks.len() == 2 && row.contains(&format!(" {:.1} MB", month as f64 / 1e6)), "{text}");
 }

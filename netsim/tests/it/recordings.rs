@@ -47,7 +47,7 @@ fn errors_name_the_cause_and_the_line() {
         (LINES, "clients = { 7 = 'p', 8 = 's' }", "`by`"),
         (LINES, "by = 'site', client = 'p'", "conflict"),
         (LINES, "gap_us = 1", "`client`"),
-        ("at,c\n1357020001,1\n\n,2\n", "client = 'p', time = 'at'", "line 4: the event has no attribute 'at'"),
+        ("at,c\n1357020001,1\n\n,2\n", "client = 'p', time = 'at'", "line 4: the event has no field 'at'"),
         ("a,c\n1,2\n3\n", "client = 'p'", "line 3: the row has 1 cell,"),
         ("BZh9", "client = 'p'", "bzip2 -dc FILE > NEW_FILE"),
     ] {

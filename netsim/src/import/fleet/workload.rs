@@ -4,7 +4,7 @@ use super::directory::{Fleet, Member};
 use super::{FleetOptions, Outages};
 use crate::report::logs::time;
 use crate::scenario::error::ensure;
-use crate::scenario::playback::{Playback, text_of};
+use crate::scenario::playback::{Playback, lacks, text_of};
 use crate::scenario::recording::Recording;
 use crate::{ScenarioError, read_filter};
 use enroute_types::Mode;
@@ -101,7 +101,7 @@ fn recorded(
     let mut forbidden = 0;
     for (line, event) in &recording.events {
         let by = &playback.by;
-        let name = text_of(event.get(by)).ok_or_else(|| failed(*line, format!("the event has no field '{by}'")))?;
+        let name = text_of(event.get(by)).ok_or_else(|| failed(*line, lacks(event, by)))?;
         let unknown = || failed(*line, format!("'{by}' is {name:?}, but the fleet has no site of that name"));
         let right = rights.get(name.as_str()).ok_or_else(unknown)?;
         let message = playback.message(event)?;
@@ -122,6 +122,11 @@ fn recorded(
     let gaps = playback.events(&recording.events)?.into_iter().map(|(_, gap)| gap);
     let gaps = Vec::from_iter(gaps.filter(|gap| !gap.is_zero()));
     let span = gaps.iter().copied().fold(Duration::ZERO, Duration::saturating_add);
+    if let Some(field) = &playback.time {
+        let hint = "it needs Unix times, or dates with a zone such as 2026-01-31T10:00:00Z";
+        ensure(span >= Duration::from_secs(1), format!("the times in '{field}' span less than a second; {hint}"))?;
+        notes.push(format!("the times in '{field}' span {}", time(span.as_secs())));
+    }
     // Ten readings span only nine intervals, which would make every rate too high.
     let intervals = u32::try_from(gaps.len()).ok().filter(|_| playback.time.is_some());
     let rest = intervals.and_then(|count| span.checked_div(count)).unwrap_or_default();
@@ -154,7 +159,9 @@ fn flapping(outages: Outages, length: Duration, notes: &mut Vec<String>) -> Resu
     // The last event of a file may precede the end of the last period a little. A later outage would dilute the rates.
     let times = (length.div_duration_f64(outages.period) + 0.1) as u64;
     let length = time(length.as_secs());
-    ensure(times > 0, format!("the events span {length}, which is too short for one period of --offline"))?;
+    // A report takes a single outage for an exception, and leaves its cost out of the month.
+    let hint = "give more events, or spread them with --interval in place of --time";
+    ensure(times > 1, format!("the events span {length}, which is too short for two periods of --offline; {hint}"))?;
     let sample = if times < MIN_PERIODS { "; a typical month needs ten, so give more events" } else { "" };
     notes.push(format!("all uplinks fail at the same time, and the outages number {times} in {length}{sample}"));
     Ok(Flapping { times, down_ms: outages.down.as_millis(), up_ms: (outages.period - outages.down).as_millis() })

@@ -35,6 +35,10 @@ pub fn page(report: &Report) -> String {
     list(&mut page, "overloaded", &report.overloaded);
     usage::network(&mut page, report);
     usage::links(&mut page, report);
+    if let Some(sites) = report.site_table() {
+        heading(&mut page, "Sites", &format!("The {}.", sites.heading));
+        table(&mut page, "usage", &sites.head, &sites.rows);
+    }
     for logs in report.log_tables() {
         heading(&mut page, "Logs", &format!("The {}.", logs.heading));
         table(&mut page, "usage", &logs.head, &logs.rows);

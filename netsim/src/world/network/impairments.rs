@@ -136,12 +136,18 @@ impl World {
         if self.is_cut_by_step(edge) {
             self.repair(edge);
             if flap.left > 0 {
-                self.schedule(self.now + flap.up, SimEvent::Flap { edge, flap });
+                self.plan_flap(self.now + flap.up, edge, flap);
             }
         } else {
             self.cut(edge);
-            self.schedule(self.now + flap.down, SimEvent::Flap { edge, flap: Flap { left: flap.left - 1, ..flap } });
+            self.plan_flap(self.now + flap.down, edge, Flap { left: flap.left - 1, ..flap });
         }
+    }
+
+    /// No network has to converge before the faults of its scenario have ended.
+    fn plan_flap(&mut self, at: enroute_types::Time, edge: usize, flap: Flap) {
+        self.scheduler.planned_until = self.scheduler.planned_until.max(at);
+        self.schedule(at, SimEvent::Flap { edge, flap });
     }
 
     /// Records a fault or repair of a link for the report.
