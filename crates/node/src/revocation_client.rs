@@ -77,7 +77,10 @@ impl RevocationClient<'_> {
     async fn subscribe(&self) -> Result<(), ClientError> {
         let for_me =
             Constraint::compare(REVOCATION_RECIPIENT, Comparison::Eq, self.context.local.peer.to_string().as_str());
-        self.client.subscribe("revocations", any_of([present(REVOCATION), for_me])).await.map(drop)
+        self.client.subscribe("revocations", any_of([present(REVOCATION), for_me])).await?;
+        // A restarted client finds it set.
+        let _ = self.context.revocations.followed.set(());
+        Ok(())
     }
 
     /// Without a marked advertisement, other brokers would send this one all of their filters.

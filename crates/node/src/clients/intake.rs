@@ -187,10 +187,10 @@ impl Intake {
         &mut self,
         traffic: impl FnOnce(ClientId, OwnedSemaphorePermit) -> Traffic,
     ) -> Result<(), ConnectionEnd> {
-        if !self.authorizer.unreplicated.is_empty() {
-            let events = std::mem::take(&mut self.authorizer.unreplicated);
+        if !self.authorizer.revocations.is_empty() {
+            let events = std::mem::take(&mut self.authorizer.revocations);
             // Boxed, so that the rare wait does not enlarge every client's task.
-            if !Box::pin(self.context.revocations.replicate(events)).await {
+            if !Box::pin(self.context.revocations.prepare(events)).await {
                 return Err(stopped(()));
             }
         }

@@ -12,6 +12,7 @@ use libp2p::PeerId;
 use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
+use tokio::sync::SetOnce;
 
 /// The file in the data directory, with one revocation per line.
 const FILE: &str = "revocations";
@@ -25,6 +26,8 @@ pub(crate) struct Revocations {
     replicated_files: Option<ReplicatedFiles>,
     /// Held while the list is changed and stored, so that an older list never replaces a newer one.
     storing: Mutex<()>,
+    /// Set once the node's own client has subscribed to the revocations that are published here.
+    pub(crate) followed: SetOnce<()>,
 }
 
 /// Logs and returns the problem of an unattended broker that has started with a damaged file.
@@ -46,7 +49,7 @@ impl Revocations {
         core: CoreHandle,
         replicated_files: Option<ReplicatedFiles>,
     ) -> Revocations {
-        Revocations { peer, admission, core, replicated_files, storing: Mutex::default() }
+        Revocations { peer, admission, core, replicated_files, storing: Mutex::default(), followed: SetOnce::new() }
     }
 
     /// Loads the stored revocations. An unreadable file is an error, because ignoring it would admit revoked peers.
@@ -71,10 +74,10 @@ impl Revocations {
         Err(NodeError::Damaged { path, reason: format!("line {number} is not a valid revocation. {REMEDY}") })
     }
 
-    /// Refuses a client's event that looks like a revocation but would have no effect at this broker. A replicated
-    /// broker adds a revocation to `unreplicated`, for [`Revocations::replicate`].
+    /// Refuses a client's event that looks like a revocation but would have no effect at this broker. It adds a
+    /// valid one to `revocations`, for [`Revocations::prepare`].
     #[inline(never)]
-    pub(crate) fn check_published(&self, event: &Event, unreplicated: &mut Vec<Event>) -> Result<(), String> {
+    pub(crate) fn check_published(&self, event: &Event, revocations: &mut Vec<Event>) -> Result<(), String> {
         let Some(value) = event.get(REVOCATION) else { return Ok(()) };
         let admission = &self.admission;
         let line = value.as_str().unwrap_or_default();
@@ -89,7 +92,7 @@ impl Revocations {
         };
         match admission.network() {
             _ if admission.trusts(network) => {
-                unreplicated.extend(self.replicated_files.as_ref().map(|_| event.clone()));
+                revocations.push(event.clone());
                 Ok(())
             }
             Some(own) => Err(format!(
@@ -103,10 +106,13 @@ impl Revocations {
         }
     }
 
-    /// Enforces the revocations in events that a client has published at a replicated broker, and waits until they are
-    /// replicated. The events get their receipts only afterwards. Returns false if the node has stopped first.
-    pub(crate) async fn replicate(&self, events: Vec<Event>) -> bool {
-        let Some(files) = &self.replicated_files else { return true };
+    /// Waits until the revocations that a client publishes cannot miss this broker. A replicated broker enforces and
+    /// replicates them first. The events get their receipts only afterwards. Returns false if the node has stopped.
+    pub(crate) async fn prepare(&self, events: Vec<Event>) -> bool {
+        let Some(files) = &self.replicated_files else {
+            self.followed.wait().await;
+            return true;
+        };
         let (peers, stored) = {
             let _guard = self.storing.lock();
             let peers = events.iter().flat_map(|event| add_new(&self.admission, event).0).collect();

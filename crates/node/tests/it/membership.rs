@@ -154,6 +154,16 @@ async fn download(client: &Client, digest: Option<&str>) -> usize {
 }
 
 #[tokio::test]
+async fn a_revocation_that_is_published_at_the_start_takes_effect() {
+    for _ in 0..20 {
+        let [network, hub] = keys();
+        let hub = start(member(&network, &hub)).await;
+        publish_revocation(&hub, &network, PeerId::random()).await.unwrap();
+        has_revocations(&hub, 1).await;
+    }
+}
+
+#[tokio::test]
 async fn a_site_that_has_all_revocations_downloads_none() {
     let [network, hub, other, site] = keys();
     let hub = start(member(&network, &hub)).await;

@@ -50,8 +50,8 @@ pub(crate) struct ClientAuthorizer {
     producer: Option<Arc<str>>,
     /// The refusal for numbered events, if a reload has taken that id from the client's rule.
     lost_producer: Option<Refusal>,
-    /// The published revocations that have to be replicated before the core gets the client's next requests.
-    pub(crate) unreplicated: Vec<Event>,
+    /// The published revocations that have to be prepared before the core gets the client's next requests.
+    pub(crate) revocations: Vec<Event>,
 }
 
 impl ClientAuthorizer {
@@ -68,7 +68,7 @@ impl ClientAuthorizer {
             reads_durable: false,
             producer: None,
             lost_producer: None,
-            unreplicated: Vec::new(),
+            revocations: Vec::new(),
         }
     }
 
@@ -96,7 +96,7 @@ impl ClientAuthorizer {
             return false;
         }
         if event.attribute_count() == 1
-            && let Err(reason) = self.context.revocations.check_published(event, &mut self.unreplicated)
+            && let Err(reason) = self.context.revocations.check_published(event, &mut self.revocations)
         {
             self.refuse(request, RejectionKind::InvalidArgument.refusal(reason));
             return false;
